@@ -360,7 +360,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   snapshot(options?: SnapshotOptions): Promise<Snapshot<T>>;
   /**
    * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
-   * once, and the changes of one key are delivered in order.
+   * once, and the changes of one key are delivered in order. Earlier writes that were not awaited may be delivered too.
    *
    * The watch survives node restarts, elections, and shard splits and moves. It ends when the loop is left or the store
    * is closed. Every iteration of the returned object starts at the same position.

@@ -59,7 +59,7 @@ function restoreNodesRemedy(missing: readonly number[]): string {
 
 function noQuorumFinding({ nodes: voters, missing }: GroupHealth, isSharded: boolean): Finding {
   const effect = isSharded
-    ? 'membership and shards cannot be changed. Shards that still have their own quorum keep serving, unless access control is enabled.'
+    ? 'membership and shards cannot be changed. Shards that still have their own quorum keep serving.'
     : 'writes fail, and only stale reads are served.';
   return {
     code: 'no-quorum',
@@ -77,7 +77,7 @@ function noLeaderFinding(subject: string): Finding {
     summary: `no leader for ${subject}`,
     explanation: 'a quorum of nodes responds, but no leader has been elected. Requests are waiting.',
     remedy:
-      'An election takes a second or two. If this persists, check that the nodes can reach each other and that their disks work.',
+      'An election takes a second or two. If this persists, start any nodes that are down, because a node under log repair does not vote. Then check that the nodes can reach each other and that their disks work.',
   };
 }
 

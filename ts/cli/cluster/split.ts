@@ -37,7 +37,6 @@ export async function splitStore(
     if (shards.length > 1) return shards.length;
     printLine(`eraft: splitting the store into ${count} shards`);
     // With five or more voters, the first split needs force, because shards have three replicas.
-
     for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key, { force: true }));
     return shards.length;
   } finally {

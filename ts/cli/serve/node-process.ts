@@ -64,7 +64,7 @@ export async function runNode(
     dataDir,
     isNew,
     pollMicros,
-    cluster: node.clusterId || 'new',
+    cluster: node.clusterId || 'unknown',
     version: VERSION,
     pid: process.pid,
   });

@@ -418,7 +418,7 @@ export class Admission {
 
   /** Called when this node lacks an entry that it had reported to `peer` as durable (durable-position.ts). */
   onPositionLost(peer: ReplicaId, { group, index }: DurablePosition): void {
-    // A node under repair is known to lack entries.
+    // A node under repair is known to lack entries, so a rollback cannot be told from that damage.
     if (this.repair.phase !== 'intact') return;
     this.#suspectDataLoss(
       `it had told node ${peer} that entry ${index} of group ${group} was on its disk, so the data directory is an older copy, or the disk has lost synced writes`,
