@@ -13,6 +13,7 @@ use std::mem::ManuallyDrop;
 use std::path::Path;
 
 use super::apply::staged_sessions::decode_stored_results;
+use super::db::database::{FORMAT_VERSION, decode_identity_row};
 use super::db::keys::{
     KEYSPACE_ID_BYTES, StoredValue, parse_log_base_key, parse_state_key, parse_tombstone_key,
 };
@@ -41,6 +42,11 @@ pub(crate) const ROWS: Target = &[
                 .map(|state| assert_eq!(state.encode(), bytes))
                 .is_ok()
         },
+    ),
+    Decoder::new(
+        "identity-row",
+        || vec![[&FORMAT_VERSION.to_le_bytes()[..], b"identity"].concat()],
+        |bytes| decode_identity_row(bytes).is_ok(),
     ),
     // The row that marks a removed replica.
     Decoder::new(
