@@ -41,7 +41,7 @@ const GROUPS = {
     ],
     ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network'],
     ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],
-    'scenarios/downtime',
+    ...['scenarios/shards/cross-shard-snapshots', 'scenarios/shards/disk-usage', 'scenarios/downtime'],
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.

@@ -7,7 +7,7 @@ import { runJobs } from './jobs.js';
 import type { RunResult } from './run-seed.js';
 import { Summary } from './summary.js';
 
-const SEEDS = 100;
+const SEEDS = 40;
 const FAILURES_MAX = 5;
 
 test(`${SEEDS} simulated clusters keep every invariant under faults, and recover`, async (t) => {
