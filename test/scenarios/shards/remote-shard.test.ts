@@ -6,6 +6,9 @@
 // addresses a request to shard `id`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { KeyValueClient } from '../../../ts/client/key-value-client.js';
+import { LocalTransport } from '../../../ts/client/local-transport.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { membersFrame, putFrame } from '../../support/simulated/frames.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -114,4 +117,25 @@ test('a non-member that receives a misrouted request names the leader of that sh
   const response = new FrameClient(sim).call(first, withGroup(id, putFrame([{ key: '0', value: 'x' }])));
   assert.ok(response.kind === 'error');
   assert.deepEqual([response.error.code, response.error.leader?.id], ['ERAFT_NOT_LEADER', descriptor.leader]);
+});
+
+test('a watch receives its changes although other watches hold all slots for forwarded long polls', async () => {
+  const options = { limits: { forwardFramesMax: 2 } };
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369', options });
+  const [{ nonMembers }] = await shardPlacements(harness);
+  const clock = new ProcessClock(harness.sim.time);
+  const transport = new LocalTransport(harness.sim.kvNode(nonMembers[0] ?? 0).service);
+  const kv = new KeyValueClient({ transport, clock, keepAliveClock: clock, random: harness.sim.random });
+  const firstChange = async (key: string): Promise<string | undefined> => {
+    for await (const { type } of kv.watch({ key })) return type;
+    return undefined;
+  };
+  const holderOfSlot = firstChange('0');
+  await harness.runFor(500);
+  const other = firstChange('1');
+  await harness.runFor(500);
+  await harness.runUntilDone(harness.textKv.put('1', 'x'));
+  assert.equal(await harness.runUntilDone(other), 'put');
+  await harness.runUntilDone(harness.textKv.put('0', 'x'));
+  assert.equal(await harness.runUntilDone(holderOfSlot), 'put');
 });

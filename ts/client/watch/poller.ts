@@ -242,6 +242,11 @@ class ChangePoller {
       if (page.endPosition >= shardCursor.position) return page;
     } catch (error) {
       if (!isTransientError(error)) throw error;
+      // Other watches may hold all of a node's slots for long polls indefinitely. A poll that does not wait needs none.
+      if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
+        await sleepWithJitter(deps, RETRY_DELAY_MS);
+        return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes);
+      }
     }
     await sleepWithJitter(deps, RETRY_DELAY_MS);
     return {

@@ -1,5 +1,6 @@
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
+import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
@@ -46,7 +47,7 @@ export class Forwarder {
   readonly #context: KvContext;
   readonly #inFlight = new NumberMap<ForwardedRequest>();
   readonly #requestBudget: RequestBudget;
-  readonly #watchBudget: RequestBudget;
+  readonly #longPollBudget: RequestBudget;
   #nextId: number;
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
@@ -56,16 +57,16 @@ export class Forwarder {
     this.#nextId = randomInitialId(context.random);
     // These budgets count no bytes, because the frame of a forwarded request is not kept here.
     this.#requestBudget = new RequestBudget(context.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
-    this.#watchBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
+    this.#longPollBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
-  /** The number of forwarded requests that await a response, without watches. */
+  /** The number of forwarded requests that await a response, without the long polls of watches. */
   get pendingCount(): number {
     return this.#requestBudget.frames;
   }
 
   /**
-   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. A watch has
+   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. Long polls have
    * a separate budget of half that size. Each shard keeps a minimum, and a user gets its fair share (`RequestBudget`).
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
@@ -74,7 +75,8 @@ export class Forwarder {
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
     const { network, multiRaft, clock, counters } = this.#context;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
-    const budget = pending.isWatch ? this.#watchBudget : this.#requestBudget;
+    const isLongPoll = pending.isWatch && decodeChangeRequest(frameBody(frame), pending.group).longPoll;
+    const budget = isLongPoll ? this.#longPollBudget : this.#requestBudget;
     if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
