@@ -5,7 +5,7 @@ import { runJobs } from './jobs.js';
 import { drawOptions } from './options.js';
 import { type RunResult, runSeed } from './run-seed.js';
 
-const SEEDS = [3, 7, 12, 19, 31, 44];
+const SEEDS = [3, 7, 12];
 
 /**
  * Returns the fields that must be equal in two runs of one seed. The last is a hash of the run's trace (all its

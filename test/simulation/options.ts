@@ -303,7 +303,10 @@ export function applySettings(options: RunOptions, settings: readonly string[]):
 
 export function describeOptions(options: RunOptions): string {
   return Object.entries(options)
-    .map(([name, value]) => `${name}=${typeof value === 'number' ? +value.toPrecision(4) : value}`)
+    .map(
+      ([name, value]) =>
+        `${name}=${typeof value === 'number' && !Number.isInteger(value) ? +value.toPrecision(4) : value}`,
+    )
     .join(' ');
 }
 
