@@ -100,6 +100,7 @@ export async function fetchChanges(
   request: ChangeRequest,
   deadline: number,
   signal: AbortSignal,
+  noRetryCode?: EraftError['code'],
 ): Promise<ChangePage> {
   deps.assertOpen();
   return await deps.singleRequests.send({
@@ -112,6 +113,7 @@ export async function fetchChanges(
     signal,
     // The request is not tied to a connection, so it may be retried after a reconnect.
     generation: undefined,
+    noRetryCode,
     decode: copyPage,
   });
 }

@@ -238,11 +238,11 @@ class ChangePoller {
     const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, longPoll };
     try {
       const deadline = deps.clock.now() + POLL_TIMEOUT_MS * (1 + deps.random());
-      const page = await fetchChanges(deps, request, deadline, this.#signal);
+      const page = await fetchChanges(deps, request, deadline, this.#signal, longPoll ? 'ERAFT_OVERLOADED' : undefined);
       if (page.endPosition >= shardCursor.position) return page;
     } catch (error) {
       if (!isTransientError(error)) throw error;
-      // Other watches may hold all of a node's slots for long polls indefinitely. A poll that does not wait needs none.
+      // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
       if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
         await sleepWithJitter(deps, RETRY_DELAY_MS);
         return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes);
