@@ -41,7 +41,7 @@ export function mismatchFindings({ mismatches }: ConsistencyStatus): Finding[] {
     ]);
 }
 
-function divergedFinding({ shard, diverged }: Mismatch): Finding {
+function divergedFinding({ shard, diverged, isDisputed }: Mismatch): Finding {
   const commands = diverged.map((node) => `\`eraft shard rebuild ${shard} ${node}\``).join(' and ');
   return {
     code: 'replica-diverged',
@@ -49,7 +49,7 @@ function divergedFinding({ shard, diverged }: Mismatch): Finding {
     summary: `shard ${shard} has diverged on ${formatIdList('node', diverged)}`,
     explanation:
       'the data there differs from that of a quorum. A diverged replica still votes, but serves no requests and cannot replace a failed node. It may have returned wrong results before the check.',
-    remedy: `Check the memory and the disk of ${formatIdList('node', diverged)}, then run ${commands}. The old data is kept in a file.`,
+    remedy: `${isDisputed ? 'Resolve the dispute first. ' : ''}Check the memory and the disk of ${formatIdList('node', diverged)}, then run ${commands}. The old data is kept in a file.`,
   };
 }
 
@@ -59,6 +59,6 @@ function disputedFinding({ shard }: Mismatch): Finding {
     severity: 'critical',
     summary: `the replicas of shard ${shard} differ, and no quorum agrees`,
     explanation: 'it is unknown which data is right, so the replicas keep serving. Results may depend on the leader.',
-    remedy: `Start any nodes that are down, and run \`eraft check\`. If there is still no quorum, make the node that you trust the leader, and run \`eraft shard rebuild ${shard} NODE --from LEADER\` for the others.`,
+    remedy: `Start or remove any nodes that are down, and run \`eraft check\`. If there is still no quorum, make the node that you trust the leader, and run \`eraft shard rebuild ${shard} NODE --from LEADER\` for the others.`,
   };
 }

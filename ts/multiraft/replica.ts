@@ -137,8 +137,8 @@ export class Replica<Waiter> implements AppendSource {
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly proposals: Proposals<Waiter>;
-  /** Why the last append message was invalid. Empty if it was valid. */
-  #appendProblem = '';
+  /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
+  #logConflict = '';
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly pendingWrites = new PendingWrites();
   /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
@@ -508,7 +508,9 @@ export class Replica<Waiter> implements AppendSource {
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#inboundAppends.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
     const problem = this.raft.validateMessage(message);
-    if (message.type === 'append') this.#appendProblem = problem;
+    if ((message.type === 'append' || message.type === 'snapshot') && message.term >= this.raft.term)
+      this.#logConflict = problem;
+    else if (this.raft.role === 'leader') this.#logConflict = '';
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
@@ -789,8 +791,8 @@ export class Replica<Waiter> implements AppendSource {
 
   /** A warning if the leader's log contradicts this replica's, which Raft rules out. Empty otherwise. */
   get conflictWarning(): string {
-    if (this.#appendProblem === '' || this.raft.role === 'leader') return '';
-    return `the leader of shard ${this.groupId} contradicts this node's log: ${this.#appendProblem}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
+    if (this.#logConflict === '') return '';
+    return `the leader of shard ${this.groupId} contradicts this node's log: ${this.#logConflict}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
   }
 
   /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */

@@ -38,6 +38,7 @@ export class WorkMeter {
     for (const kind of kinds) {
       if (!results.next()) return;
       this.#caller.chargeWorkToQuota(workOf(kind, results));
+      // Each failed condition has a result of its own.
       if (results.commandStatus === COMMAND_STATUS.conditionFailed)
         for (let left = results.conditionCount; left > 0; left--) results.next();
     }
