@@ -30,6 +30,8 @@ import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;
 const RETRY_DELAY_MS = 10;
+/** The interval between polls while a node refuses long polls. */
+const OVERLOADED_POLL_MS = 250;
 /** The page size budget, which is divided among the shards of a watch. Each gets at least `PAGE_BYTES_MIN`. */
 const TOTAL_PAGE_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
@@ -244,7 +246,7 @@ class ChangePoller {
       if (!isTransientError(error)) throw error;
       // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
       if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
-        await sleepWithJitter(deps, RETRY_DELAY_MS);
+        await sleepWithJitter(deps, OVERLOADED_POLL_MS);
         return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes);
       }
     }
