@@ -45,9 +45,9 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
   const keepAlive = (): void => {
     keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
     if (!isWaitingForChanges) return;
-    // A node that knows no leader (id 0) may be partitioned. End the stream so that the client reconnects, possibly to
-    // another node.
-    if (deps.service.leader.id === 0) watchAbort.abort();
+    // A node that knows no leader (id 0) may be partitioned, and one that is not ready may have been removed. End the
+    // stream so that the client reconnects, possibly to another node.
+    if (deps.service.leader.id === 0 || deps.service.notReadyReason !== undefined) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   };
   let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
