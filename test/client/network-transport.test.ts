@@ -137,7 +137,7 @@ test('a pinned connection stays on its node, and moves to the leader after it is
   transport.close();
 });
 
-test('the client leaves a removed node even if the first attempt to reach the only other member fails', async () => {
+test('the client leaves a removed node even if the first attempt fails, and is not sent back to it', async () => {
   const clock = new VirtualClock();
   const unreachable = new Set(['replica:2']);
   const dial: Dial = ({ address }, events) => {
@@ -169,6 +169,14 @@ test('the client leaves a removed node even if the first attempt to reach the on
   transport.followLeader({ id: 2, address: 'replica:2', removed: true });
   await clock.advance(2_500);
   assert.deepEqual(connected, ['replica:1', 'replica:2']);
+  // Node 2 was removed too, and each of the two nodes takes the other for a member.
+  transport.updateEndpoints('replica:1,replica:2,replica:3', /* isComplete */ true);
+  for (let i = 0; i < 100 && connected.at(-1) !== 'replica:3'; i++) {
+    const other = connected.at(-1) === 'replica:1' ? 2 : 1;
+    transport.followLeader({ id: other, address: `replica:${other}`, removed: true });
+    await clock.advance(100);
+  }
+  assert.equal(connected.at(-1), 'replica:3');
   transport.close();
 });
 

@@ -111,6 +111,8 @@ export class NetworkTransport implements ClientTransport {
   #leader: Leader | undefined;
   /** The index of the next endpoint to dial. */
   #nextEndpointIndex: number;
+  /** The ids of the nodes that have reported their own removal. */
+  readonly #removedNodes = new Set<number>();
   /** The number of endpoints dialled in this round. */
   #attempts = 0;
   /** The endpoints that failed with an `isPermanentError` in this round, with their errors. */
@@ -200,7 +202,16 @@ export class NetworkTransport implements ClientTransport {
    */
   followLeader({ id, address, removed = false }: Leader): void {
     const leader = { id, address };
-    if (removed) this.#isNodeRemoved = true;
+    if (removed) {
+      this.#isNodeRemoved = true;
+      this.#removedNodes.add(this.#mainSocket?.welcome?.node ?? 0);
+    }
+    // Two removed nodes can each take the other for a member. Try the other endpoints instead of alternating.
+    if (this.#isNodeRemoved && this.#removedNodes.has(id)) {
+      this.#leader = undefined;
+      this.reportNoLeader();
+      return;
+    }
     this.#cancelLeaderlessTimer();
     if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
       const { clock, random } = this.#options;
