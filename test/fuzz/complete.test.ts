@@ -12,6 +12,7 @@ import { RUST_TARGETS, TARGETS } from './targets/index.js';
 const EXEMPT = Object.values({
   'the input was produced by the same process': [
     'ts/placement/digest.ts',
+    'ts/multiraft/log/proposals.ts',
     'ts/multiraft/storage-responses.ts',
     'ts/multiraft/snapshot/storage-files.ts',
     'ts/kv/reads/read-round.ts',

@@ -54,6 +54,8 @@ export class PendingRequest {
    * requests that wait for the transaction's locks could fill the budget and keep it from finishing.
    */
   isTxnStep = false;
+  /** True for a proposed write with a range deletion, which can take long to execute. */
+  deletesRange = false;
   #hasReplied = false;
   #budget: RequestBudget | null = null;
   #chargedBytes = 0;

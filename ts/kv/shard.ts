@@ -87,6 +87,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
 
   onApplied(): void {
     this.expiry.onApplied();
+    this.reads.onApplied();
     this.transactions.onApplied();
     this.#changeFeed?.onApplied();
   }
@@ -99,6 +100,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
 
   onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     this.writes.onProposed(index, term, record);
+    if (record.waiters.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
     this.transactions.onProposed(index, record.waiters);
     this.#shared.results.markWaiting(this.writes);
   }

@@ -3,7 +3,8 @@ import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
 import type { Replica } from '../multiraft/replica.js';
-import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { COMMAND, hasCommandKind } from '../proto/command-batch.js';
+import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -15,6 +16,7 @@ import type { LoadMeter } from './split/load-meter.js';
 /** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
 const TRIM_SLOTS_MIN = 1024;
 const RESULT_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
+const RANGE_DELETION = [COMMAND.deleteRange];
 
 /** The limits on the number and bytes of pending writes, which all groups of a node share. */
 export interface WriteBudgets {
@@ -71,6 +73,7 @@ export class WritePipeline {
     if (commandCount === 0) return false;
     // From here on, the write may be applied even if the request fails.
     pending.dispatchState = 'dispatched';
+    pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
     this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commandCount, pending);
     this.#context.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.

@@ -129,7 +129,7 @@ export function decodeReadSummary(body: Uint8Array): ReadSummary {
 }
 
 /**
- * Returns the keys of a ReadBatch without copying them. Used by tools and tests.
+ * Returns the keys of a ReadBatch without copying them.
  *
  * @throws ERAFT_BAD_REQUEST
  */

@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { Replica } from '../../multiraft/replica.js';
-import type { ReadSummary } from '../../proto/read-batch.js';
+import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { KeyExpiry } from '../expiry.js';
@@ -12,6 +12,7 @@ import type { LoadMeter } from '../split/load-meter.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
 import { RevisionWaits } from './revision-waits.js';
+import { UnappliedWrites } from './unapplied-writes.js';
 
 /**
  * The maximum number of rounds (batches of reads, see `ReadQueue`) that await a ReadIndex response. Each holds a
@@ -19,6 +20,8 @@ import { RevisionWaits } from './revision-waits.js';
  * yet.
  */
 const ROUNDS_MAX = 64;
+/** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
+const COMPARED_READ_BYTES_MAX = 64 * 1024;
 
 /** The state that the read queues of all groups share. */
 export interface SharedReadState {
@@ -63,6 +66,10 @@ export class ReadQueue {
   /** Measures the shard's load, for automatic splits. */
   readonly #loadMeter: LoadMeter;
   #nextReadId = 1;
+  /** The index of the last entry with a range deletion that this replica has proposed. */
+  #lastRangeDeletionIndex = 0;
+  /** Created when a read would have to wait for a range deletion. */
+  #unappliedWrites: UnappliedWrites | undefined;
 
   constructor(
     context: KvContext,
@@ -168,6 +175,15 @@ export class ReadQueue {
     if (this.#openRound !== null) this.#replica.schedule();
   }
 
+  onRangeDeletionProposed(index: number): void {
+    this.#lastRangeDeletionIndex = index;
+  }
+
+  /** Frees the keys of entries that have now been applied. */
+  onApplied(): void {
+    if (this.#unappliedWrites?.appliedIndex !== this.#replica.applier.applied) this.#unappliedWrites = undefined;
+  }
+
   /** Drops the reads that timed out or lost their client while waiting for a revision. Called once per tick. */
   sweep(): void {
     this.#revisionWaits.sweep();
@@ -188,12 +204,57 @@ export class ReadQueue {
       this.#confirmed.shift();
       this.#shared.executor.add(round);
     }
+    if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > applier.applied) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log. `lastRevision` is the highest revision in the log.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.hasNothingToSubmit) return false;
     replica.applyNow();
     return true;
+  }
+
+  /**
+   * Serves the confirmed point reads whose keys no unapplied entry changes. A range deletion can take a hundred
+   * milliseconds to execute, and these reads need not wait for it.
+   *
+   * SAFETY: a read may run before its read index has been applied.
+   * Claim:   it returns the same entries as it would at its read index, or at a later index.
+   * Why:     no command from the applied index up to the commit index, which is at least the read index, writes, locks
+   *          or moves its keys. Entries also advance log time, but no key expires by the time of the last one. The
+   *          next expiry is that of the executed state, where the keys have the same TTLs, because only committed
+   *          entries are executed.
+   * Assumes: clients do not take the revision of a whole `ReadResult` for the shard's latest revision.
+   * Tested:  test/kv/reads-during-deletion.test.ts
+   */
+  #serveUnaffectedReads(): void {
+    const { applier, groupId, raft, logTime, isEstablishedLeader } = this.#replica;
+    const { applied } = applier;
+    if (!isEstablishedLeader || this.#confirmed.at(-1)?.examinedAtIndex === applied) return;
+    if (this.#context.stateMachine.nextExpiry(groupId) <= logTime.last) return;
+    this.#unappliedWrites ??= new UnappliedWrites(this.#context.log, groupId, applied);
+    const writes = this.#unappliedWrites;
+    if (!writes.extendTo(raft.commit)) return;
+    this.#confirmed = this.#confirmed
+      .map((round) => (round.examinedAtIndex === applied ? round : this.#serveUnaffectedReadsOf(round, writes)))
+      .filter(({ reads, scans }) => reads.length + scans.length > 0);
+  }
+
+  /** Returns a new round with the reads and scans that must still wait. */
+  #serveUnaffectedReadsOf(round: ReadRound, writes: UnappliedWrites): ReadRound {
+    const ready = this.#newRound(round.term);
+    const waiting = this.#newRound(round.term);
+    waiting.readIndex = round.readIndex;
+    waiting.examinedAtIndex = this.#replica.applier.applied;
+    for (const scan of round.scans) waiting.scans.push(scan);
+    let bytesLeft = COMPARED_READ_BYTES_MAX;
+    round.forEachUnserved((pending, tag, body) => {
+      const isCompared = body.length <= bytesLeft;
+      if (isCompared) bytesLeft -= body.length;
+      (isCompared && isUnaffected(body, writes) ? ready : waiting).addRead(body, tag, pending);
+    });
+    round.slab.clear();
+    if (ready.reads.length > 0) this.#shared.executor.add(ready);
+    return waiting;
   }
 
   /** Fails all queued reads. `inDoubt` (the request may have taken effect) is always false for a read. */
@@ -255,14 +316,22 @@ export class ReadQueue {
     return this.#openStaleRound;
   }
 
-  #newRound(): ReadRound {
+  #newRound(term = 0): ReadRound {
     // Term zero means that the round does not depend on leadership. `requestReadIndex` sets a linearizable round's
     // term.
-    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, /* term */ 0);
+    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, term);
   }
 
   #markActive(): void {
     this.#shared.markActive(this);
     this.#replica.schedule();
+  }
+}
+
+function isUnaffected(readBatch: Uint8Array, writes: UnappliedWrites): boolean {
+  try {
+    return !decodeReadKeys(readBatch).some((key) => writes.mayChange(key));
+  } catch {
+    return false; // The batch is malformed. The storage engine will reject it.
   }
 }

@@ -35,6 +35,8 @@ export class ReadRound {
   term: number;
   /** The log index that must be applied before the reads run. */
   readIndex = 0;
+  /** The applied index at which the round was last searched for reads that need not wait for `readIndex`. */
+  examinedAtIndex: number | undefined;
   /** The slab offset of the first read that has not been served yet. */
   nextOffset = 0;
   /** The index of that read in `reads`. */
@@ -62,12 +64,14 @@ export class ReadRound {
   }
 
   /** Calls `callback` for every read that has not been served yet. */
-  forEachUnserved(callback: (pending: PendingRequest, tag: number) => void): void {
+  forEachUnserved(callback: (pending: PendingRequest, tag: number, body: Uint8Array) => void): void {
     const { bytes } = this.slab;
     let offset = this.nextOffset;
     for (const pending of this.reads.slice(this.nextRead)) {
-      callback(pending, u32At(bytes, offset + 4));
-      offset += paddedReadBytes(u32At(bytes, offset));
+      const length = u32At(bytes, offset);
+      const start = offset + READ_PREFIX_BYTES;
+      callback(pending, u32At(bytes, offset + 4), bytes.subarray(start, start + length));
+      offset += paddedReadBytes(length);
     }
   }
 }

@@ -1,5 +1,5 @@
 import { LIMITS } from '../../base/limits.js';
-import { putU32 } from '../../proto/integers.js';
+import { putU32, u32At } from '../../proto/integers.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
 import { type BufferPool, recordBytes, Slab } from './staging.js';
 
@@ -112,4 +112,16 @@ export class Proposals<Waiter> {
     this.#drainedSlab.clear();
     this.#internalSlab.clear();
   }
+}
+
+/** Returns the batches of a whole record that `Proposals` has packed, without copying them. */
+export function batchesOfRecord(record: Uint8Array): Uint8Array[] {
+  const batches: Uint8Array[] = [];
+  for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
+    const start = offset + BATCH_PREFIX_BYTES;
+    const length = u32At(record, offset);
+    batches.push(record.subarray(start, start + length));
+    offset = start + Math.ceil(length / 8) * 8;
+  }
+  return batches;
 }

@@ -1,0 +1,84 @@
+// Linearizable reads while a committed range deletion has not been applied yet. The tests pause the leader's applier to
+// stand for a deletion that takes long.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
+import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
+import { pauseApply } from '../support/simulated/shards.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
+
+/** Stores the keys a to d, and commits the deletion of the range [b, d) without applying it. */
+function startDeletion(sim: Simulation, ttlMsOfA = 0) {
+  const leader = sim.waitForLeader();
+  const client = new FrameClient(sim);
+  /** Returns a function that gives the values that were read, the error code, or 'waiting'. */
+  const send = (frame: Buffer) => {
+    const request = client.send(leader, frame);
+    sim.run(300);
+    return () => {
+      const response = client.responses.get(request);
+      if (response === undefined) return 'waiting';
+      return response.kind === 'values' ? response.values : errorCodeOrKind(response);
+    };
+  };
+  send(putFrame([...'bcd'].map((key) => ({ key, value: 'old' }))));
+  send(encodeSingleCommand(META_GROUP, COMMAND.put, 'a', { value: Buffer.from('old'), number: ttlMsOfA }));
+  send(readFrame(['a'])); // makes the leader apply the puts
+  const resumeApply = pauseApply(sim, leader, META_GROUP);
+  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'b', { value: Buffer.from('d'), number: -1 }));
+  const finishDeletion = (): void => {
+    resumeApply();
+    sim.run(300);
+  };
+  return { send, finishDeletion };
+}
+
+test('a read outside a range that is being deleted does not wait, even behind a read inside it', async () => {
+  await using sim = await Simulation.start({ seed: 1 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const inside = send(readFrame(['a', 'b']));
+  assert.deepEqual(send(readFrame(['a', 'd']))(), ['old', 'old']);
+  assert.equal(inside(), 'waiting');
+  finishDeletion();
+  assert.deepEqual(inside(), ['old', undefined]);
+});
+
+test('a read waits for a write of its key that follows the deletion', async () => {
+  await using sim = await Simulation.start({ seed: 2 });
+  const { send, finishDeletion } = startDeletion(sim);
+  assert.deepEqual(send(readFrame(['a']))(), ['old']);
+  send(putFrame([{ key: 'a', value: 'new' }]));
+  const read = send(readFrame(['a']));
+  assert.deepEqual(send(readFrame(['d']))(), ['old']);
+  finishDeletion();
+  assert.deepEqual(read(), ['new']);
+});
+
+test('a read waits for a command that changes keys which it does not name', async () => {
+  await using sim = await Simulation.start({ seed: 3 });
+  const { send, finishDeletion } = startDeletion(sim);
+  send(encodeSingleCommand(META_GROUP, COMMAND.journal, 'j', { value: Buffer.from('first') }));
+  const read = send(readFrame(['j\0\0\0\0\0\0\0\x01']));
+  finishDeletion();
+  assert.deepEqual(read(), ['first']);
+});
+
+test('a read does not return a key that has expired during the deletion', async () => {
+  await using sim = await Simulation.start({ seed: 4 });
+  const { send, finishDeletion } = startDeletion(sim, /* ttlMsOfA */ 2_000);
+  sim.run(2_000);
+  const read = send(readFrame(['a']));
+  finishDeletion();
+  assert.deepEqual(read(), [undefined]);
+});
+
+test('a malformed read is rejected after the deletion', async () => {
+  await using sim = await Simulation.start({ seed: 5 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const frame = readFrame(['a']);
+  frame.writeUInt32LE(1_000, frame.length - 9); // the length of the key
+  const read = send(frame);
+  finishDeletion();
+  assert.equal(read(), 'ERAFT_BAD_REQUEST');
+});
