@@ -254,7 +254,7 @@ function snapshotStatesByNode(json: string): Record<number, string> {
   return Object.fromEntries(outcomes.map(({ node, state }) => [node, state]));
 }
 
-test('backup and snapshot succeed through a single follower while another node is down', async () => {
+test('while a node is down, backup succeeds through a single follower, and snapshot reports a failure', async () => {
   const leader = await cluster.leader();
   const [follower = 0, stopped = 0] = cluster.ids.filter((id) => id !== leader);
   const singleEndpoint = ['--endpoints', cluster.endpoints[follower - 1] ?? ''];
@@ -268,7 +268,7 @@ test('backup and snapshot succeed through a single follower while another node i
     assert.deepEqual([overHttp.status, (await overHttp.arrayBuffer()).byteLength], [200, statSync(path).size]);
     rmSync(path);
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
-    assert.equal(snapshotResult.code, EXIT.ok, snapshotResult.stderr);
+    assert.equal(snapshotResult.code, EXIT.failure, snapshotResult.stderr);
     assert.deepEqual(snapshotStatesByNode(snapshotResult.stdout), {
       [leader]: 'done',
       [follower]: 'done',

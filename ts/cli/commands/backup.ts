@@ -28,8 +28,7 @@ async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {
   const results = await withClient(flags, io, (client) => client.compact());
   const text = flags.json === true ? JSON.stringify(results, null, 2) : results.map(formatCompaction).join('\n');
   await write(io.stdout, `${text}\n`);
-  const succeeded = results.filter(({ state }) => state === 'done');
-  return succeeded.length > 0 && results.every(({ state }) => state !== 'failed') ? EXIT.ok : EXIT.failure;
+  return results.length > 0 && results.every(({ state }) => state === 'done') ? EXIT.ok : EXIT.failure;
 }
 
 interface BackupFlags extends ClientFlags {
