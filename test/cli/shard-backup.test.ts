@@ -1,7 +1,7 @@
 // Tests backup, restore and unsafe recovery (making a new cluster from one surviving data directory) of a cluster with
 // four shards. The shards start at the keys '', '9', 'i' and 'r'.
 import assert from 'node:assert/strict';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
@@ -88,6 +88,15 @@ test(
         'inspect of an incomplete backup',
         cellsOf((await eraft(['inspect', truncated])).stdout, /"i"/).join(' | '),
       );
+
+      // A single shard is an incomplete backup, unless it is the archive of a rebuilt replica.
+      const archive = join(tempDir, 'diverged', 'shard.snap');
+      mkdirSync(join(tempDir, 'diverged'));
+      for (const path of [truncated, archive]) {
+        writeFileSync(path, readFileSync(file).subarray(0, firstShardBytes));
+        const { code, stdout } = await eraft(['inspect', path]);
+        assert.deepEqual([code, stdout.includes('INCOMPLETE')], [EXIT.ok, path === truncated], stdout);
+      }
 
       const restored = await eraft(['restore', file, '--data-dir', join(tempDir, 'restored')]);
       assert.equal(restored.code, EXIT.ok, restored.stderr);

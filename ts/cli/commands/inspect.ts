@@ -3,6 +3,7 @@
 // A backup holds one snapshot for each Raft group, and each group serves one shard (a key range). In the output, the
 // directory id is the random id of a node's data directory, and the bootstrap id is a hash of the cluster's name and
 // initial node ids. The feature level is the version of replicated behaviour that all nodes support.
+import { basename, dirname } from 'node:path';
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
@@ -145,10 +146,19 @@ function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
   return `  store (as of the last flush):\n${groupTexts.join('')}`;
 }
 
+/**
+ * The archive of a rebuilt replica holds one shard by design. Only its directory distinguishes it from a backup that
+ * has lost its other shards.
+ */
+function coverageFields(path: string, missingRanges = ''): Field[] {
+  if (missingRanges === '' || basename(dirname(path)) !== 'diverged') return incompleteFields(missingRanges);
+  return [['archive', 'the old data of one rebuilt replica; eraft restore needs a backup of all shards']];
+}
+
 /** Formats the result as text. `--json` prints more fields. */
-function formatInspected(result: InspectionResult): string {
+function formatInspected(result: InspectionResult, path: string): string {
   if (result.kind === 'snapshot')
-    return formatFields([...snapshotFields(result), ...incompleteFields(result.missingRanges)]);
+    return formatFields([...snapshotFields(result), ...coverageFields(path, result.missingRanges)]);
   if (result.kind === 'backup') return formatBackup(result);
   if (result.kind === 'log') return formatLog(result, '');
   const header = formatFields([
@@ -171,8 +181,10 @@ interface InspectFlags {
 
 async function inspect(path: string, flags: InspectFlags, io: Io): Promise<ExitCode> {
   const { inspectFiles } = await import('../../storage/offline-tools.js');
-  const inspected = await inspectFiles(resolveRealPath(path));
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(inspected, null, 2)}\n` : formatInspected(inspected));
+  const realPath = resolveRealPath(path);
+  const inspected = await inspectFiles(realPath);
+  const text = flags.json === true ? `${JSON.stringify(inspected, null, 2)}\n` : formatInspected(inspected, realPath);
+  await write(io.stdout, text);
   return EXIT.ok;
 }
 
