@@ -80,13 +80,15 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     });
   });
 
-  test('marks a shard that has a diverged replica', () =>
+  test('marks a shard that has a diverged replica, also during a dispute', () =>
     visit(url, async (page) => {
       const status = parseClusterStatus(await (await fetch(`${url}v1/status`)).text());
       const consistency = { ...status.consistency, mismatches: [{ shard: 1, diverged: [3], isDisputed: false }] };
       await page.route('**/v1/status*', (route) => route.fulfill({ json: { ...status, consistency } }));
       await page.getByRole('link', { name: 'Shards' }).click();
       await page.getByRole('row', { name: 'diverged on node 3' }).waitFor();
+      consistency.mismatches = [{ shard: 1, diverged: [3], isDisputed: true }];
+      await page.getByRole('row', { name: 'replicas differ diverged on node 3' }).waitFor();
     }));
 
   test('changes the cluster only after confirmation, and can be operated by keyboard', () =>

@@ -146,10 +146,9 @@ function ShardRow({
       </td>
       <td data-name="State">
         <span class={`badge ${tone}`}>{name}</span>{' '}
-        {mismatch && (
-          <span class="badge critical">
-            {mismatch.isDisputed ? 'replicas differ' : `diverged on ${formatIdList('node', mismatch.diverged)}`}
-          </span>
+        {mismatch?.isDisputed && <span class="badge critical">replicas differ</span>}{' '}
+        {mismatch && mismatch.diverged.length > 0 && (
+          <span class="badge critical">diverged on {formatIdList('node', mismatch.diverged)}</span>
         )}{' '}
         {status.shards && learners.length > 0 && (
           <span class="badge note">moving to {formatIdList('node', learners)}</span>
