@@ -263,11 +263,18 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(length, 0);
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
-    prefix[13] = 1; // The format version.
+    prefix[13] = 2; // The format version.
     stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
   assert.throws(() => readPeerPrefix(frame(1001, 0), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
   assert.throws(() => readPeerPrefix(frame(10, 11), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
   assert.equal(readPeerPrefix(frame(1000, 1000), /* offset */ 0, /* frameBytesMax */ 1000).length, 1000);
+});
+
+test('a frame of version 1 is rejected, because its sender cannot answer pings or clock requests', () => {
+  const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
+  frame[13] = 1;
+  stampPeerFrameSequence(frame, 0);
+  assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
 });

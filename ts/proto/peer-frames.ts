@@ -22,7 +22,11 @@ import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
 export const PEER_PREFIX_BYTES = 24;
-const PEER_VERSION = 1;
+/**
+ * Not negotiated: nodes with different values cannot connect. Changes between releases must use a feature level instead,
+ * so that rolling upgrades work (docs/upgrades.md).
+ */
+const PEER_VERSION = 2;
 export const PEER_FRAME = {
   hello: 1,
   raft: 2,
