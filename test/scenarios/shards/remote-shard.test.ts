@@ -139,3 +139,28 @@ test('a watch receives its changes although other watches hold all slots for for
   await harness.runUntilDone(harness.textKv.put('0', 'x'));
   assert.equal(await harness.runUntilDone(holderOfSlot), 'put');
 });
+
+test('the initial scan of a watch does not pause between pages when all slots for long polls are taken', async () => {
+  const options = { limits: { forwardFramesMax: 2 } };
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369', options });
+  const [{ nonMembers }] = await shardPlacements(harness);
+  const clock = new ProcessClock(harness.sim.time);
+  const transport = new LocalTransport(harness.sim.kvNode(nonMembers[0] ?? 0).service);
+  const kv = new KeyValueClient({ transport, clock, keepAliveClock: clock, random: harness.sim.random });
+  const keyCount = 8;
+  // Each value fills a page.
+  for (let i = 0; i < keyCount; i++) await harness.runUntilDone(harness.textKv.put(`1${i}`, 'x'.repeat(530_000)));
+  const receive = async (prefix: string, count: number): Promise<void> => {
+    let received = 0;
+    for await (const { type } of kv.watch({ prefix, initial: true }))
+      if (type === 'put' && ++received === count) return;
+  };
+  const holderOfSlot = receive('0', 1);
+  await harness.runFor(500);
+  const startedAt = clock.now();
+  await harness.runUntilDone(receive('1', keyCount));
+  const elapsedMs = clock.now() - startedAt;
+  await harness.runUntilDone(harness.textKv.put('0', 'x'));
+  await harness.runUntilDone(holderOfSlot);
+  assert.ok(elapsedMs < 1_000, `${elapsedMs} ms`);
+});

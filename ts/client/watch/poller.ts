@@ -166,7 +166,8 @@ export async function* pollChanges(
     const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
     if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
     for (const [previous, page] of pages) {
-      const hasMore = page.changes.length > 0 && page.nextPosition < page.endPosition;
+      const isScanning = page.nextUnsentKey.length > 0;
+      const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
       for (const shardCursor of advancedCursors.get(previous) ?? [])
         poller.poll(shardCursor, /* longPoll */ !hasMore, shardCursors.length);
     }
