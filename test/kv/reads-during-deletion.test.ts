@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
-import { META_GROUP } from '../../ts/proto/frame.js';
+import { FRAME_HEADER_BYTES, META_GROUP } from '../../ts/proto/frame.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { pauseApply } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
@@ -81,4 +81,15 @@ test('a malformed read is rejected after the deletion', async () => {
   const read = send(frame);
   finishDeletion();
   assert.equal(read(), 'ERAFT_BAD_REQUEST');
+});
+
+test('a read waits for a write that only the storage engine can decode', async () => {
+  await using sim = await Simulation.start({ seed: 6 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const frame = putFrame([{ key: 'a', value: 'new' }]);
+  frame.writeUInt16LE(40, FRAME_HEADER_BYTES + 6); // a table size that leaves out the last field
+  send(frame);
+  const read = send(readFrame(['a']));
+  finishDeletion();
+  assert.deepEqual(read(), ['new']);
 });

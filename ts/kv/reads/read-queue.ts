@@ -215,7 +215,8 @@ export class ReadQueue {
 
   /**
    * Serves the confirmed point reads whose keys no unapplied entry changes. A range deletion can take a hundred
-   * milliseconds to execute, and these reads need not wait for it.
+   * milliseconds to execute, and these reads need not wait for it. Each round is examined only once, which bounds the
+   * work per read.
    *
    * SAFETY: a read may run before its read index has been applied.
    * Claim:   it returns the same entries as it would at its read index, or at a later index.
@@ -229,13 +230,13 @@ export class ReadQueue {
   #serveUnaffectedReads(): void {
     const { applier, groupId, raft, logTime, isEstablishedLeader } = this.#replica;
     const { applied } = applier;
-    if (!isEstablishedLeader || this.#confirmed.at(-1)?.examinedAtIndex === applied) return;
+    if (!isEstablishedLeader || this.#confirmed.at(-1)?.isExamined === true) return;
     if (this.#context.stateMachine.nextExpiry(groupId) <= logTime.last) return;
     this.#unappliedWrites ??= new UnappliedWrites(this.#context.log, groupId, applied);
     const writes = this.#unappliedWrites;
     if (!writes.extendTo(raft.commit)) return;
     this.#confirmed = this.#confirmed
-      .map((round) => (round.examinedAtIndex === applied ? round : this.#serveUnaffectedReadsOf(round, writes)))
+      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, writes)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
   }
 
@@ -244,7 +245,7 @@ export class ReadQueue {
     const ready = this.#newRound(round.term);
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;
-    waiting.examinedAtIndex = this.#replica.applier.applied;
+    waiting.isExamined = true;
     for (const scan of round.scans) waiting.scans.push(scan);
     let bytesLeft = COMPARED_READ_BYTES_MAX;
     round.forEachUnserved((pending, tag, body) => {

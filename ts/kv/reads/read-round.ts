@@ -35,8 +35,8 @@ export class ReadRound {
   term: number;
   /** The log index that must be applied before the reads run. */
   readIndex = 0;
-  /** The applied index at which the round was last searched for reads that need not wait for `readIndex`. */
-  examinedAtIndex: number | undefined;
+  /** True once the round has been searched for reads that need not wait for `readIndex`. */
+  isExamined = false;
   /** The slab offset of the first read that has not been served yet. */
   nextOffset = 0;
   /** The index of that read in `reads`. */

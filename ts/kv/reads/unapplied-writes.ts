@@ -45,9 +45,7 @@ export class UnappliedWrites {
   extendTo(commitIndex: number): boolean {
     while (this.#areKeysKnown && this.#lastIndex < commitIndex) {
       const record = this.#readCommandRecord(++this.#lastIndex);
-      this.#areKeysKnown =
-        record !== undefined &&
-        batchesOfRecord(record).every((batch) => decodeCommands(batch).every((command) => this.#add(command)));
+      this.#areKeysKnown = record !== undefined && batchesOfRecord(record).every((batch) => this.#addBatch(batch));
     }
     return this.#areKeysKnown;
   }
@@ -69,6 +67,14 @@ export class UnappliedWrites {
     const header = new Float64Array(RECORD_INFO_LENGTH);
     const isRead = readInto(record) === bytes && this.#log.inspectRecords(record, 0, bytes, header) === 1;
     return isRead && header[RECORD_INFO.kind] === RECORD_KINDS.commands ? record : undefined;
+  }
+
+  #addBatch(batch: Uint8Array): boolean {
+    try {
+      return decodeCommands(batch).every((command) => this.#add(command));
+    } catch {
+      return false; // The storage engine accepts some unusual encodings that `decodeCommands` rejects.
+    }
   }
 
   /** Returns false if the keys of the command cannot be recorded. */
