@@ -8,8 +8,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
-import { COMMAND } from '../../../ts/proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
+import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
+import { errorCodeOrKind } from '../../support/simulated/frames.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { FrameClient } from '../../support/simulated/simulation.js';
 import {
   COORDINATOR,
   delayMessages,
@@ -160,4 +163,24 @@ test('a transaction with an unknown outcome does not overwrite a later put from 
   await harness.runUntilDone(laterPut);
   await harness.runFor(8_000);
   assert.equal(await harness.runUntilDone(kv.get('9')), 'new');
+});
+
+test('writes to a locked key that only the storage engine can decode get responses, and stop no node', async () => {
+  const { harness, kv } = await openWithLockedKey(5390);
+  await using _ = harness;
+  const client = new FrameClient(harness.sim);
+  const group = harness.sim.node(1).multiRaft?.shardMap.shards[0]?.group ?? assert.fail('no shard');
+  const send = (flags: number, isUnusual: boolean): number => {
+    const frame = encodeSingleCommand(group, COMMAND.delete, '1', { flags });
+    if (isUnusual) frame.writeUInt16LE(40, FRAME_HEADER_BYTES + 6); // a table size that leaves out the last field
+    return client.send(/* node */ 1, frame);
+  };
+  send(COMMAND_FLAG.crossShard, /* isUnusual */ false); // makes the next cross-shard write wait in the queue
+  const requests = [send(COMMAND_FLAG.crossShard, /* isUnusual */ true), send(0, /* isUnusual */ true)];
+  await harness.runFor(500);
+  assert.deepEqual(
+    requests.map((request) => errorCodeOrKind(client.responses.get(request) ?? assert.fail('no response'))),
+    ['ERAFT_BAD_REQUEST', 'written'],
+  );
+  await assertOtherKeysWritable(harness, kv);
 });

@@ -2,6 +2,7 @@
 // transactions.ts). They are retried when the lock is released, before a later transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
@@ -64,7 +65,15 @@ export class BlockedRequests {
     if (pending.interceptReply !== null) return; // a retry, which `#enqueue` already tracks
     const copy = copySlice(frame, 0, frame.length);
     // Returning true withholds the response.
-    pending.interceptReply = (response) => this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
+    pending.interceptReply = (response) => {
+      try {
+        return this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
+      } catch (error) {
+        // The storage engine accepts some unusual encodings that the decoders here reject. Such a request cannot wait.
+        if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') return false;
+        throw error;
+      }
+    };
   }
 
   #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
