@@ -212,3 +212,7 @@ test('a misspelled name matches the closest candidate, and an unrelated name mat
   assert.equal(closestMatch('memtablebytes', ['memtableBytes', 'tailBytes']), 'memtableBytes');
   assert.equal(closestMatch('entirelyDifferent', ['id', 'listen']), undefined);
 });
+
+test('an interval of 0 is accepted, to disable the background consistency check', () => {
+  assert.equal(buildServeConfig(load({ dataDir: 'd', checkIntervalMs: '0' })).limits.checkIntervalMs, 0);
+});

@@ -404,7 +404,7 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
   replicationOption(
     'checkIntervalMs',
-    milliseconds,
+    integer(0, '<ms>'),
     'The replicas of each shard are compared in the background at least this often. 0 disables these checks. Use the same value on all nodes.',
   ),
 
