@@ -6,6 +6,7 @@ import type { NodeLimits } from '../multiraft/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
+import type { InternalClient } from './internal-client.js';
 import type { PendingRequest } from './pending-request.js';
 import type { Requester } from './requester.js';
 import type { Counters } from './status/metrics.js';
@@ -23,6 +24,7 @@ export interface KvContext {
   readonly logger: Logger;
   readonly limits: NodeLimits;
   readonly counters: Counters;
+  readonly client: InternalClient;
   /** Submits an encoded request to this node, as a client would. The response goes to `requester`. */
   submit(frame: Uint8Array, requester: Requester): void;
   /** Routes a request again after it has waited on this node, for example for a transaction's lock. */

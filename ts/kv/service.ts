@@ -46,6 +46,7 @@ import { SnapshotHandler } from './backup/snapshot-handler.js';
 import { clusterKindOf } from './bootstrap-id.js';
 import type { KvContext } from './context.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
+import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { DeadlineWheel, type PendingRequest } from './pending-request.js';
 import type { CachedValue } from './reads/cached-reads.js';
@@ -72,7 +73,7 @@ export type { LeaderHint } from './routing/leader-hints.js';
 const STATUS_TIMEOUT_MS = 1_000;
 
 export interface KvServiceOptions
-  extends Omit<KvContext, 'submit' | 'reroute' | 'hasLeader' | 'reject' | 'rejectNotLeader'>,
+  extends Omit<KvContext, 'client' | 'submit' | 'reroute' | 'hasLeader' | 'reject' | 'rejectNotLeader'>,
     HandshakeOptions {
   readonly users: UserOptions;
   /**
@@ -146,6 +147,10 @@ export class KvService implements MultiRaftService<PendingRequest> {
       // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
       // therefore stops the node in an orderly way.
       clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
+      client: new InternalClient({
+        handleInternal: (frame, requester) => this.#router.handle(frame, requester, /* isInternal */ true),
+        sendToPeer: (frame, requester, node, timeoutMs) => this.#router.sendToPeer(frame, requester, node, timeoutMs),
+      }),
       // `isInternal`: this node sent the frame itself, so the frame is allowed to be a step of a two-phase commit.
       submit: (frame, requester) => this.#router.handle(frame, requester, /* isInternal */ true),
       reroute: (frame, pending) => this.#router.reroute(frame, pending),

@@ -1,0 +1,96 @@
+import { EraftError } from '../base/errors.js';
+import { decodeError } from '../proto/connection-frames.js';
+import { FRAME, frameBody } from '../proto/frame.js';
+import { malformed } from '../proto/table-reader.js';
+import type { Requester } from './requester.js';
+
+/** The body of the expected response, which is valid only during the callback, or the reason why there is none. */
+export type InternalResponse = Uint8Array | EraftError;
+
+/** The router's entry points for the node's own requests. */
+export interface InternalRoutes {
+  handleInternal(frame: Uint8Array, requester: Requester): void;
+  /** Returns false, and sends no response, if the peer is unreachable. */
+  sendToPeer(frame: Uint8Array, requester: Requester, node: number, timeoutMs: number): boolean;
+}
+
+const NOTIFY_TIMEOUT_MS = 1_000;
+const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
+
+/**
+ * Sends the requests that the node makes on its own behalf. A request is routed like that of a client, by the group and
+ * with the timeout in its header, unless it is addressed to a peer. It is sent once; retries are up to the caller.
+ */
+export class InternalClient {
+  readonly #router: InternalRoutes;
+
+  constructor(router: InternalRoutes) {
+    this.#router = router;
+  }
+
+  /** Calls `onResponse` exactly once, possibly before it returns. `responseKind` is the expected `FRAME` value. */
+  send(frame: Uint8Array, responseKind: number, onResponse: (response: InternalResponse) => void): void {
+    this.#router.handleInternal(frame, internalRequester(responseKind, onResponse));
+  }
+
+  /** Resolves with the result of `decode`, whose argument is valid only during the call. */
+  request<T>(frame: Uint8Array, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
+    return new Promise((resolve, reject) => this.send(frame, responseKind, settleWith(decode, resolve, reject)));
+  }
+
+  /** Like `request`, but `node` itself must respond. Rejects with ERAFT_UNAVAILABLE if that node is unreachable. */
+  requestFromPeer<T>(
+    node: number,
+    frame: Uint8Array,
+    responseKind: number,
+    decode: (body: Uint8Array) => T,
+    timeoutMs: number,
+  ): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const requester = internalRequester(responseKind, settleWith(decode, resolve, reject));
+      if (!this.#router.sendToPeer(frame, requester, node, timeoutMs))
+        reject(new EraftError('ERAFT_UNAVAILABLE', `node ${node} is unreachable`));
+    });
+  }
+
+  /** Sends a request whose outcome does not matter. */
+  notify(frame: Uint8Array): void {
+    this.#router.handleInternal(frame, DISCARD_RESPONSE);
+  }
+
+  notifyPeer(node: number, frame: Uint8Array): void {
+    this.#router.sendToPeer(frame, DISCARD_RESPONSE, node, NOTIFY_TIMEOUT_MS);
+  }
+}
+
+/** Returns the requester of one internal request. It skips leader hints, which can precede the response. */
+export function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
+  return {
+    alive: true,
+    reply(frame) {
+      if (frame[0] !== FRAME.leader) onResponse(readResponse(frame, responseKind));
+    },
+  };
+}
+
+/** Never throws. A malformed response, which a correct node does not send, leaves the outcome unknown. */
+export function readResponse(frame: Uint8Array, responseKind: number): InternalResponse {
+  try {
+    if (frame[0] === responseKind) return frameBody(frame);
+    if (frame[0] === FRAME.error) return decodeError(frameBody(frame));
+    throw malformed(`frame kind ${frame[0]}`);
+  } catch (cause) {
+    return new EraftError('ERAFT_OUTCOME_UNKNOWN', 'a node sent a malformed response', { cause });
+  }
+}
+
+function settleWith<T>(decode: (body: Uint8Array) => T, resolve: (value: T) => void, reject: (error: unknown) => void) {
+  return (response: InternalResponse): void => {
+    try {
+      if (EraftError.is(response)) reject(response);
+      else resolve(decode(response));
+    } catch (error) {
+      reject(error);
+    }
+  };
+}
