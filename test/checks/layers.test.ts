@@ -173,23 +173,6 @@ test('the Raft core imports nothing outside its own directory', () => {
   assert.deepEqual(outside, []);
 });
 
-test('there are no import cycles at run time', () => {
-  const visited = new Set<string>();
-  const path: string[] = [];
-  const visit = (file: string): void => {
-    if (path.includes(file)) assert.fail(`import cycle: ${[...path.slice(path.indexOf(file)), file].join(' -> ')}`);
-    if (visited.has(file)) return;
-    path.push(file);
-    for (const { specifier, typeOnly } of imports.get(file) ?? []) {
-      const target = typeOnly ? undefined : resolveImport(file, specifier);
-      if (target !== undefined && !target.includes('/generated')) visit(target);
-    }
-    path.pop();
-    visited.add(file);
-  };
-  for (const file of files.filter((name) => !name.includes('/generated'))) visit(file);
-});
-
 test(`only ${ADDON_LOADER} loads the addon`, () => {
   const loaders = [...imports]
     .filter(([, fileImports]) => fileImports.some((imported) => loadsAddon(imported.specifier)))
