@@ -53,7 +53,7 @@ function setUp(): {
     counters: new Counters(),
     reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const replica = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica<PendingRequest>;
+  const replica = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica;
   const writes = new WritePipeline(
     context,
     replica,
@@ -78,14 +78,15 @@ function setUp(): {
   const propose = (index: number, term: number): void => {
     // The numbers are the group id, the request id and the deadline.
     const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
-    writes.onProposed(index, term, {
+    const record = {
       // The buffer that holds the proposal's bytes, from `start` to `end`. Its content does not matter here.
       slab: new Slab(new BufferPool()),
       start: 0,
       end: 8,
       commandCount: 1,
-      waiters: [waiter],
-    });
+      batchCount: 1,
+    };
+    writes.onProposed(index, term, record, [waiter]);
   };
   const apply = (bytes: Buffer): void => {
     queue = [bytes];

@@ -73,7 +73,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
   const init = { groupId: 1, recovery, membership };
-  const replica = new Replica(context as unknown as NodeContext<never>, init as unknown as ReplicaInit);
+  const replica = new Replica(context as unknown as NodeContext, init as unknown as ReplicaInit);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
     replica.raft.tick();
     replica.processReady();

@@ -27,35 +27,32 @@ import { goldenErrors } from '../support/messages.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the batches of one turn are padded and joined into one record, up to the entry size limit', () => {
-  const proposals = new Proposals<string>(new BufferPool());
-  // Arguments: a buffer, the batch's start and end in it, its command count, and the waiter for its result.
-  proposals.add(Buffer.from('..abc..'), 2, 5, 1, 'a');
-  proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
+  const proposals = new Proposals(new BufferPool());
+  // Arguments: a buffer, the batch's start and end in it, and its command count.
+  proposals.add(Buffer.from('..abc..'), 2, 5, 1);
+  proposals.add(Buffer.from('defghijkl'), 0, 9, 4);
   // After the header, each batch has an 8-byte length prefix and is padded to a multiple of 8 bytes.
   const [record, extra] = proposals.drain();
   assert.equal(extra, undefined);
-  assert.deepEqual(
-    [record?.start, record?.end, record?.commandCount, record?.waiters],
-    [0, 56 + 16 + 24, 5, ['a', 'b']],
-  );
+  assert.deepEqual([record?.start, record?.end, record?.commandCount, record?.batchCount], [0, 56 + 16 + 24, 5, 2]);
   const payload = Buffer.from(record?.slab.bytes.subarray(56, record.end) ?? []);
   assert.equal(payload.toString('latin1'), '\x03\0\0\0\0\0\0\0abc\0\0\0\0\0\x09\0\0\0\0\0\0\0defghijkl\0\0\0\0\0\0\0');
   proposals.clear();
   const big = new Uint8Array(LIMITS.batchBytesMax);
-  for (let i = 0; i < 5; i++) proposals.add(big, 0, big.length, 1, `${i}`);
+  for (let i = 0; i < 5; i++) proposals.add(big, 0, big.length, 1);
   const records = proposals.drain();
   assert.deepEqual(
-    records.map((r) => r.waiters.length),
+    records.map((r) => r.batchCount),
     [1, 1, 1, 1, 1],
   );
   for (const r of records) assert.ok(r.end - r.start <= LIMITS.entryBytesMax);
 });
 
 test('a batch added during a turn goes into the next record and does not overwrite the current one', () => {
-  const proposals = new Proposals<number>(new BufferPool());
-  proposals.add(Buffer.from('first'), 0, 5, 1, 1);
+  const proposals = new Proposals(new BufferPool());
+  proposals.add(Buffer.from('first'), 0, 5, 1);
   const [first] = proposals.drain();
-  proposals.add(Buffer.from('second'), 0, 6, 1, 2);
+  proposals.add(Buffer.from('second'), 0, 6, 1);
   // A slab is the buffer that holds a record. The batch starts at 64, after the header and the length prefix.
   assert.equal(Buffer.from(first?.slab.bytes.subarray(64, 69) ?? []).toString(), 'first');
   assert.throws(() => proposals.drain(), goldenError('drain twice', Error));

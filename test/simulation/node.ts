@@ -6,7 +6,6 @@ import type { Labels } from '../../ts/base/labels.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
-import type { PendingRequest } from '../../ts/kv/pending-request.js';
 import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
 import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/multiraft/options.js';
 import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
@@ -150,15 +149,15 @@ export class SimulatedNode extends SimulatedDisk {
   }
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
-  get multiRaft(): MultiRaft<PendingRequest> | null {
+  get multiRaft(): MultiRaft | null {
     return this.peerEvents?.multiRaft ?? null;
   }
 
   /**
    * The object to which the network delivers this node's messages and connection events. Null while the node is down.
    */
-  get peerEvents(): PeerEvents<PendingRequest> | null {
-    return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
+  get peerEvents(): PeerEvents | null {
+    return (this.endpoint?.handler ?? null) as PeerEvents | null;
   }
 
   /** The Raft core of the meta group. Null while the node is down or has failed. */

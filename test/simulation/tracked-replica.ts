@@ -1,4 +1,3 @@
-import type { PendingRequest } from '../../ts/kv/pending-request.js';
 import type { Replica } from '../../ts/multiraft/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
@@ -29,7 +28,7 @@ export class TrackedReplica {
    * creates a new `MultiRaft`, which invalidates the cache.
    */
   #multiRaft: object | null = null;
-  #runningReplica: Replica<PendingRequest> | null = null;
+  #runningReplica: Replica | null = null;
 
   /**
    * @param id - The replica id, or 0 to use the node's id. It is 0 for the meta group (which stores the cluster's
@@ -47,7 +46,7 @@ export class TrackedReplica {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get runningReplica(): Replica<PendingRequest> | null {
+  get runningReplica(): Replica | null {
     const { multiRaft } = this.node;
     if (multiRaft === null || this.isRemoved) return null;
     if (this.group === META_GROUP) return multiRaft.metaReplica;

@@ -13,7 +13,7 @@ import type { Counters } from './status/metrics.js';
 
 /** The dependencies that the components of the key-value service (service.ts) share. */
 export interface KvContext {
-  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly multiRaft: MultiRaft;
   readonly log: LogStore;
   readonly stateMachine: StateMachine;
   readonly network: Network;

@@ -3,7 +3,6 @@ import type { Replica } from '../multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
 import type { KvContext } from './context.js';
-import type { PendingRequest } from './pending-request.js';
 import { DISCARD_RESPONSE } from './requester.js';
 
 /**
@@ -36,7 +35,7 @@ function logTimeFrame(group: number): Uint8Array {
  */
 export class KeyExpiry {
   readonly #context: KvContext;
-  readonly #replica: Replica<PendingRequest>;
+  readonly #replica: Replica;
   /** The log time at which the next key expires. */
   #nextExpiryAt = NEVER;
   /** The log time for which the timer is set. */
@@ -57,7 +56,7 @@ export class KeyExpiry {
   /** When the last write of a pass was submitted. */
   #proposedAt = 0;
 
-  constructor(context: KvContext, replica: Replica<PendingRequest>) {
+  constructor(context: KvContext, replica: Replica) {
     this.#context = context;
     this.#replica = replica;
   }

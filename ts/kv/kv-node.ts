@@ -22,7 +22,6 @@ import {
   resolveSettings,
   resolveTls,
 } from './node-options.js';
-import type { PendingRequest } from './pending-request.js';
 import { KvService, type LeaderHint } from './service.js';
 import { prepareShutdown } from './shutdown.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
@@ -62,7 +61,7 @@ export class KvNode {
    * own certificate.
    */
   readonly certificates: Set<TlsContext>;
-  readonly #multiRaft: MultiRaft<PendingRequest>;
+  readonly #multiRaft: MultiRaft;
   readonly #storage: Storage;
   readonly #network: Network;
   readonly #clock: Clock;
@@ -119,7 +118,7 @@ export class KvNode {
       const { limits, times, clientAddress, labels, build } = settings;
       const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
       const busyPoller = createBusyPoller(options, clock);
-      const multiRaft = new MultiRaft<PendingRequest>({
+      const multiRaft = new MultiRaft({
         nodeId,
         initialCluster,
         joined,
@@ -331,7 +330,7 @@ function closedError(inDoubt: boolean): EraftError {
 interface KvNodeDeps {
   readonly id: ReplicaId;
   readonly service: KvService;
-  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly multiRaft: MultiRaft;
   readonly storage: Storage;
   readonly network: Network;
   readonly clock: Clock;

@@ -1,6 +1,5 @@
 import type { Replica } from '../multiraft/replica.js';
 import type { KvContext } from './context.js';
-import type { PendingRequest } from './pending-request.js';
 import { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import { RequestBudget } from './request-budget.js';
@@ -82,7 +81,7 @@ export class LocalShards {
       .slice(0, BLOCKED_TRANSACTIONS_LISTED_MAX);
   }
 
-  add(replica: Replica<PendingRequest>): Shard {
+  add(replica: Replica): Shard {
     const shard = this.byGroup.get(replica.groupId) ?? new Shard(this.#context, this.shared, replica);
     this.byGroup.set(replica.groupId, shard);
     return shard;

@@ -25,7 +25,8 @@ import type { Bytes } from '../base/bytes.js';
 import { withErrorHandler } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { MultiRaft, MultiRaftService } from '../multiraft/multi-raft.js';
-import type { Replica, ReplicaListener } from '../multiraft/replica.js';
+import type { Replica } from '../multiraft/replica.js';
+import type { ReplicaListener } from '../multiraft/replica-handle.js';
 import { FEATURE, type Hello } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
@@ -105,7 +106,7 @@ export interface KvServiceOptions
  * node's Raft replicas, calls the `MultiRaftService` methods. Those pass Raft events, ticks and peer messages on to the
  * handlers.
  */
-export class KvService implements MultiRaftService<PendingRequest> {
+export class KvService implements MultiRaftService {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
@@ -117,7 +118,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
   readonly #compactions: CompactionHandler;
   readonly #options: KvServiceOptions;
-  readonly #multiRaft: MultiRaft<PendingRequest>;
+  readonly #multiRaft: MultiRaft;
   readonly #context: KvContext;
   readonly #shards: LocalShards;
   readonly #forwarder: Forwarder;
@@ -403,11 +404,11 @@ export class KvService implements MultiRaftService<PendingRequest> {
 
   // ---- MultiRaftService: called by the multi-Raft layer
 
-  onReplicaAdded(replica: Replica<PendingRequest>): ReplicaListener<PendingRequest> {
+  onReplicaAdded(replica: Replica): ReplicaListener {
     return this.#shards.add(replica);
   }
 
-  onReplicaRemoved({ groupId }: Replica<PendingRequest>): void {
+  onReplicaRemoved({ groupId }: Replica): void {
     this.#shards.remove(groupId);
   }
 
@@ -427,7 +428,7 @@ export class KvService implements MultiRaftService<PendingRequest> {
     return this.#shards.afterApply() || applyRequested || this.#handshakes.applyNowIfNotFormed();
   }
 
-  onRoleChange(replica: Replica<PendingRequest>): void {
+  onRoleChange(replica: Replica): void {
     const shard = this.#shards.byGroup.get(replica.groupId);
     if (shard === undefined) return;
     shard.onRoleChange();

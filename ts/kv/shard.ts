@@ -1,9 +1,9 @@
 import { EraftError } from '../base/errors.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
-import type { Replica, ReplicaListener } from '../multiraft/replica.js';
+import type { Replica } from '../multiraft/replica.js';
+import type { ReplicaListener } from '../multiraft/replica-handle.js';
 import type { KvContext } from './context.js';
 import { KeyExpiry } from './expiry.js';
-import type { PendingRequest } from './pending-request.js';
 import { ReadQueue, type SharedReadState } from './reads/read-queue.js';
 import type { RequestBudget } from './request-budget.js';
 import type { ResultDispatcher } from './result-dispatcher.js';
@@ -41,8 +41,8 @@ export interface SharedShardState extends WriteBudgets {
  * The key-value service's state for one shard that has a replica on this node: its pending writes, reads, transactions
  * and watches. Receives the replica's Raft events, and passes them on to those components.
  */
-export class Shard implements ReplicaListener<PendingRequest> {
-  readonly replica: Replica<PendingRequest>;
+export class Shard implements ReplicaListener {
+  readonly replica: Replica;
   readonly writes: WritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
@@ -59,7 +59,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
   /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
-  constructor(context: KvContext, shared: SharedShardState, replica: Replica<PendingRequest>) {
+  constructor(context: KvContext, shared: SharedShardState, replica: Replica) {
     this.replica = replica;
     this.meter = new LoadMeter(context.random);
     this.writes = new WritePipeline(context, replica, shared, this.meter);
@@ -98,10 +98,11 @@ export class Shard implements ReplicaListener<PendingRequest> {
     this.#changeFeed = null;
   }
 
-  onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
-    this.writes.onProposed(index, term, record);
-    if (record.waiters.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
-    this.transactions.onProposed(index, record.waiters);
+  onProposed(index: number, term: number, record: PendingRecord): void {
+    const requests = this.writes.takeRequests(record);
+    this.writes.onProposed(index, term, record, requests);
+    if (requests.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
+    this.transactions.onProposed(index, requests);
     this.#shared.results.markWaiting(this.writes);
   }
 
@@ -109,11 +110,12 @@ export class Shard implements ReplicaListener<PendingRequest> {
    * Called when the requests in `record` were rejected: this replica is not the leader, or has too many uncommitted
    * entries.
    */
-  onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
+  onNotProposed(record: PendingRecord, reason: 'not-leader' | 'uncommitted-limit'): void {
+    const requests = this.writes.takeRequests(record);
     // Transactions only need to know that these requests have left the proposal queue. None of them can enter the log
     // after `lastIndex`.
-    this.transactions.onProposed(this.replica.raft.lastIndex, record.waiters);
-    this.writes.onNotProposed(record, reason);
+    this.transactions.onProposed(this.replica.raft.lastIndex, requests);
+    this.writes.onNotProposed(requests, reason);
   }
 
   onReadIndex(readId: number, index: number): void {

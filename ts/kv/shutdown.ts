@@ -1,6 +1,5 @@
 import type { Clock } from '../base/clock.js';
 import type { MultiRaft } from '../multiraft/multi-raft.js';
-import type { PendingRequest } from './pending-request.js';
 import type { KvService } from './service.js';
 
 const POLL_MS = 5;
@@ -19,11 +18,7 @@ const ELECTION_TIMEOUTS_MAX = 2;
  *
  * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
-export function prepareShutdown(
-  multiRaft: MultiRaft<PendingRequest>,
-  service: KvService,
-  clock: Clock,
-): Promise<boolean> {
+export function prepareShutdown(multiRaft: MultiRaft, service: KvService, clock: Clock): Promise<boolean> {
   const leadingRafts = multiRaft.replicas.map(({ raft }) => raft).filter((raft) => raft.role === 'leader');
   // `transferLeadership` chooses a follower, and returns whether it started a transfer.
   const transferringRafts = multiRaft.failure === null ? leadingRafts.filter((raft) => raft.transferLeadership()) : [];

@@ -49,11 +49,13 @@ export class WritePipeline {
   readonly #budgets: WriteBudgets;
   readonly #meter: LoadMeter;
   readonly #context: KvContext;
-  readonly #replica: Replica<PendingRequest>;
+  readonly #replica: Replica;
+  /** The requests whose batches the replica has not yet put into a log entry, oldest first. */
+  readonly #unproposed: PendingRequest[] = [];
   #proposed: (ProposedEntry | undefined)[] = [];
   #head = 0; // the first pending slot of `#proposed`; earlier slots are trimmed periodically
 
-  constructor(context: KvContext, replica: Replica<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
+  constructor(context: KvContext, replica: Replica, budgets: WriteBudgets, meter: LoadMeter) {
     this.#meter = meter;
     this.#context = context;
     this.#replica = replica;
@@ -74,12 +76,11 @@ export class WritePipeline {
     // From here on, the write may be applied even if the request fails.
     pending.dispatchState = 'dispatched';
     pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
-    this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commandCount, pending);
+    this.#unproposed.push(pending);
+    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
     this.#context.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
-    // Schedules the replica to append the collected batches to its log.
-    this.#replica.onCommandsAdded();
     return true;
   }
 
@@ -104,18 +105,23 @@ export class WritePipeline {
     return commandCount;
   }
 
+  /** Removes and returns the requests whose batches are in `record`. Must be called once for each reported record. */
+  takeRequests(record: PendingRecord): PendingRequest[] {
+    return this.#unproposed.splice(0, record.batchCount);
+  }
+
   /** Called when `record`, this turn's batches encoded as one log entry, has been appended to the leader's log. */
-  onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
+  onProposed(index: number, term: number, record: PendingRecord, waiters: readonly PendingRequest[]): void {
     const { counters, clock } = this.#context;
     counters.proposals++;
     counters.proposedCommands += record.commandCount;
     counters.proposedBytes += record.end - record.start;
     counters.batchCommands.observe(record.commandCount);
-    this.#proposed.push({ index, term, waiters: record.waiters, proposedAt: clock.now() });
+    this.#proposed.push({ index, term, waiters, proposedAt: clock.now() });
   }
 
-  onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
-    for (const pending of record.waiters) {
+  onNotProposed(waiters: readonly PendingRequest[], reason: 'not-leader' | 'uncommitted-limit'): void {
+    for (const pending of waiters) {
       if (reason === 'not-leader') this.#context.rejectNotLeader(pending);
       else
         this.#context.reject(
@@ -181,9 +187,8 @@ export class WritePipeline {
       for (const pending of proposed?.waiters ?? []) pending.fail(makeError(/* inDoubt */ true));
     this.#proposed = [];
     this.#head = 0;
-    for (const { waiters } of this.#replica.proposals.abandon()) {
-      for (const pending of waiters) pending.fail(makeError(/* inDoubt */ false));
-    }
+    const abandoned = this.#unproposed.splice(this.#unproposed.length - this.#replica.abandonBatches());
+    for (const pending of abandoned) pending.fail(makeError(/* inDoubt */ false));
   }
 
   #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {

@@ -11,22 +11,19 @@ import type { Storage } from '../storage/index.js';
 import type { JoinRequest, Network } from '../transport/network.js';
 import type { BusyPoller } from './busy-poll.js';
 import type { NodeLimits, RaftTimeouts } from './options.js';
-import type { Replica, ReplicaListener } from './replica.js';
+import type { ReplicaHandle, ReplicaListener } from './replica-handle.js';
 import type { RequestTags } from './request-tags.js';
 import type { SnapshotFiles } from './snapshot/files.js';
 
 /**
  * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
  * errors.
- *
- * `Waiter` is the service's type for a request that waits for the result of a proposal. `MultiRaft` treats it as
- * opaque, and passes it back in the `ReplicaListener` callbacks.
  */
-export interface MultiRaftService<Waiter> {
+export interface MultiRaftService {
   /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
-  onReplicaAdded(replica: Replica<Waiter>): ReplicaListener<Waiter>;
+  onReplicaAdded(replica: ReplicaHandle): ReplicaListener;
   /** Called when a replica is removed. Its pending proposals and reads will never complete. */
-  onReplicaRemoved(replica: Replica<Waiter>): void;
+  onReplicaRemoved(replica: ReplicaHandle): void;
   /** Called early in each turn, so that the service can submit proposals and reads. */
   beforeTurn(): void;
   /**
@@ -35,7 +32,7 @@ export interface MultiRaftService<Waiter> {
    */
   afterApply(): boolean;
   /** Called when the role, term or leader of a replica has changed. */
-  onRoleChange(replica: Replica<Waiter>): void;
+  onRoleChange(replica: ReplicaHandle): void;
   onTick(now: number): void;
   /**
    * Called with a network message from a peer that is meant for the service, such as a request forwarded to the leader.

@@ -61,13 +61,13 @@ export class DiskHealthLog {
 }
 
 /** Reports disk health to a replica's Raft core, so that a leader with a bad disk does not block its group. */
-export class DiskHealthMonitor<Waiter> {
-  readonly #replica: Replica<Waiter>;
+export class DiskHealthMonitor {
+  readonly #replica: Replica;
   readonly #options: DiskHealthOptions;
   #health: Health = 'healthy';
   #lastUnhealthyAt = Number.NEGATIVE_INFINITY;
 
-  constructor(replica: Replica<Waiter>, options: DiskHealthOptions) {
+  constructor(replica: Replica, options: DiskHealthOptions) {
     this.#replica = replica;
     this.#options = options;
   }

@@ -21,12 +21,14 @@
 // - ts/multiraft/consistency: comparing the replicas of a group, and rebuilding those that have diverged
 //
 // Start reading at `MultiRaft.#turn`, which shows the order of all steps.
+
 import { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
+import type { ClusterView } from './cluster-view.js';
 import type { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 import { emptyRecovery } from './empty-recovery.js';
@@ -51,8 +53,9 @@ import { Ticker } from './ticker.js';
 export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 export type { PeerInfo } from './peers/peer-table.js';
 
-/** `Waiter` is the service's type for a request that waits for the result of a proposal. */
-export class MultiRaft<Waiter> {
+export class MultiRaft implements ClusterView {
+  readonly nodeId: number;
+  readonly metaGroupId: number;
   /** Matches the responses of asynchronous storage requests to their callbacks. */
   readonly tags = new RequestTags();
   readonly storageResponses: StorageResponses;
@@ -69,11 +72,11 @@ export class MultiRaft<Waiter> {
   /** Collects the Raft messages for peers until `#flush`. */
   readonly #outbox: Outbox;
   readonly #ticker: Ticker;
-  readonly #context: NodeContext<Waiter>;
+  readonly #context: NodeContext;
   /** This node's replica of the meta group, of which every node is a member. */
-  readonly #metaReplica: Replica<Waiter>;
-  readonly #scheduler: Scheduler<Waiter>;
-  #service: MultiRaftService<Waiter> | null = null;
+  readonly #metaReplica: Replica;
+  readonly #scheduler: Scheduler;
+  #service: MultiRaftService | null = null;
   #progress: StorageProgress;
   #turnRequested = false;
   #needsNetworkFlush = false;
@@ -82,6 +85,8 @@ export class MultiRaft<Waiter> {
   constructor(options: MultiRaftOptions) {
     const { storage, times, nodeId, metaGroupId, clock } = options;
     this.#options = options;
+    this.nodeId = nodeId;
+    this.metaGroupId = metaGroupId;
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
       if (afterPause)
@@ -158,7 +163,7 @@ export class MultiRaft<Waiter> {
    * Connects to the peers and starts ticking.
    * @throws EraftError if the network cannot be started.
    */
-  async start(service: MultiRaftService<Waiter>): Promise<void> {
+  async start(service: MultiRaftService): Promise<void> {
     this.#service = service;
     this.#scheduler.attachService(service);
     this.#admission.start();
@@ -174,13 +179,11 @@ export class MultiRaft<Waiter> {
     }
   }
 
-  /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  get metaReplica(): Replica<Waiter> {
+  get metaReplica(): Replica {
     return this.#metaReplica;
   }
 
-  /** Returns the local replica of a group, or undefined if this node has none. */
-  find(groupId: number): Replica<Waiter> | undefined {
+  find(groupId: number): Replica | undefined {
     return this.#scheduler.find(groupId);
   }
 
@@ -189,17 +192,15 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.find(groupId)?.snapshots;
   }
 
-  /** All replicas on this node. */
-  get replicas(): readonly Replica<Waiter>[] {
+  get replicas(): readonly Replica[] {
     return [...this.#scheduler.all];
   }
 
-  /** This node's cache of each shard's key range, members and leader. */
   get shardMap(): ShardMapCache {
     return this.#scheduler.shardMap;
   }
 
-  get consistencyChecker(): ConsistencyChecker<Waiter> {
+  get consistencyChecker(): ConsistencyChecker {
     return this.#scheduler.consistencyChecker;
   }
 
@@ -208,15 +209,10 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.quiescence.quiescentCount;
   }
 
-  /**
-   * Returns whether `node` is connected to fewer peers than some other node is, which indicates a partial network
-   * partition.
-   */
   hasBrokenLink(node: number): boolean {
     return this.#scheduler.partitionDetector.hasBrokenLink(node);
   }
 
-  /** The state and the round-trip times of the links between nodes. */
   get links(): LinkMonitor {
     return this.#scheduler.links;
   }
@@ -226,10 +222,6 @@ export class MultiRaft<Waiter> {
     return this.#scheduler.entryCounts;
   }
 
-  /**
-   * A note for the node's status: `this.problem` if there is one, or else the progress of an incoming shard snapshot.
-   * Empty if there is neither.
-   */
   get statusNote(): string {
     return (
       this.problem ||
@@ -251,25 +243,18 @@ export class MultiRaft<Waiter> {
     return this.#admission.membership;
   }
 
-  /**
-   * This node's membership state for the operator. Unlike `membership.state`, it is also 'removed' if most peers refuse
-   * this node as a non-member.
-   */
   get membershipState(): MembershipState {
     return this.#admission.membershipState;
   }
 
-  /** Returns how long a disconnected peer has been unreachable, and whether it was ever connected. */
   disconnectedFor(node: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
     return this.#admission.peerTable.disconnectedFor(node);
   }
 
-  /** Returns the labels, such as the zone, with which a node was configured. */
   labelsOf(node: number): Labels {
     return node === this.#options.nodeId ? this.#options.labels : this.#admission.peerTable.infoOf(node).labels;
   }
 
-  /** Returns the address at which a node serves clients, or an empty string if none is known. */
   clientAddressOf(node: number): string {
     return (node === this.#options.nodeId ? this.#admission : this.#admission.peerTable.infoOf(node)).clientAddress;
   }
@@ -284,19 +269,16 @@ export class MultiRaft<Waiter> {
     return this.#admission.peerTable.peers;
   }
 
-  /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
     const conflict = this.replicas.find(({ conflictWarning }) => conflictWarning !== '')?.conflictWarning;
     return this.#admission.warning || conflict || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
   }
 
-  /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
   get isRepairingLog(): boolean {
     return this.#admission.repair.phase !== 'intact';
   }
 
-  /** True after `stop` or `fail`. */
   get isStopped(): boolean {
     return this.#stopped;
   }
@@ -305,7 +287,6 @@ export class MultiRaft<Waiter> {
     return this.#options.times.electionTimeoutMs;
   }
 
-  /** The storage engine's progress counters, as of the start of the last turn. */
   get progress(): StorageProgress {
     return this.#progress;
   }
@@ -367,7 +348,7 @@ export class MultiRaft<Waiter> {
    * @returns The meta group's snapshot, with `bytes` set to the total size of all snapshots.
    * @throws EraftError (as a rejection) if a snapshot cannot be created.
    */
-  compact(): ReturnType<Replica<Waiter>['compact']> {
+  compact(): ReturnType<Replica['compact']> {
     return this.#scheduler.compact();
   }
 

@@ -7,9 +7,11 @@ import { nodeOf } from '../proto/replica-ids.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
-import type { Append, Message, ReplicaId } from '../raft/messages.js';
+import type { Configuration } from '../raft/configuration.js';
+import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
+import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
-import type { Ready } from '../raft/ready.js';
+import type { Ready, Role } from '../raft/ready.js';
 import type { StorageProgress } from '../storage/index.js';
 import { type GroupRecovery, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
 import type { MultiRaftOptions } from './dependencies.js';
@@ -20,7 +22,6 @@ import { InboundAppends } from './log/inbound.js';
 import { LeaderEntries, NOOP_ENTRY_BYTES } from './log/leader-entries.js';
 import { LogTail } from './log/log-tail.js';
 import { PendingWrites } from './log/pending-writes.js';
-import type { PendingRecord } from './log/proposals.js';
 import { Proposals } from './log/proposals.js';
 import type { BufferPool } from './log/staging.js';
 import { recordBytes } from './log/staging.js';
@@ -35,37 +36,15 @@ import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
 import { initialRaftState, raiseCommitToSnapshot } from './raft-recovery.js';
+import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-handle.js';
 import type { RequestTags } from './request-tags.js';
 import { SplitTracker } from './shards/splits.js';
 import type { SharedResources } from './shared-resources.js';
 import type { SnapshotFiles, SnapshotInfo } from './snapshot/files.js';
 import { SnapshotManager } from './snapshot/manager.js';
 
-/**
- * Callbacks from a replica to the service that uses it. They must not throw. See `Replica` below for the terms *turn*,
- * *record*, *meta group*, *quiescent* and `Waiter`.
- */
-export interface ReplicaListener<Waiter> {
-  /**
-   * The command batches in `record` are now log entry (index, term). The entry is not committed yet, and may commit
-   * under this leader or a later one.
-   */
-  onProposed(index: number, term: number, record: PendingRecord<Waiter>): void;
-  /** The batches in `record` were rejected and will never be in any log. */
-  onNotProposed(record: PendingRecord<Waiter>, reason: 'not-leader' | 'uncommitted-limit'): void;
-  /** The linearizable read with the id `context` may be served once `index` is applied. */
-  onReadIndex(context: number, index: number): void;
-  onReadAborted(context: number): void;
-  /** Returns whether a client waits for the results of the entries in (from, to]. */
-  wantsResults(from: number, to: number): boolean;
-  /** Called in each turn of the replica, at the end of `Replica.apply`. */
-  onApplied(): void;
-  /** Called when `Replica.isDiverged` has become true. */
-  onDiverged(): void;
-}
-
 /** The node-wide dependencies that each replica receives. */
-export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
+export interface NodeContext extends MultiRaftOptions, SharedResources {
   /** Routes the storage engine's asynchronous responses to their callbacks. */
   readonly tags: RequestTags;
   readonly outbox: Outbox;
@@ -79,11 +58,11 @@ export interface NodeContext<Waiter> extends MultiRaftOptions, SharedResources {
   /** Returns the labels, such as the zone, with which a node was configured. */
   readonly labelsOf: (node: number) => Labels;
   /** Adds the replica to the next turn, and requests that turn. */
-  readonly schedule: (replica: Replica<Waiter>) => void;
+  readonly schedule: (replica: Replica) => void;
   /** Adds the replica to the current or next turn, for callers that know that a turn will run anyway. */
-  readonly enqueue: (replica: Replica<Waiter>) => void;
+  readonly enqueue: (replica: Replica) => void;
   /** Like `schedule`, but a quiescent replica stays quiescent. */
-  readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
+  readonly scheduleQuietly: (replica: Replica) => void;
   /** Requests that queued messages be sent to peers. Must be called after a message was queued outside a turn. */
   readonly requestNetworkFlush: () => void;
   /** Stops the node after a fatal error. */
@@ -129,14 +108,12 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * `advanceSnapshots`, `propose`, `processReady`, `apply` and `endTurn`. The Raft core sees only the index, term and
  * size of an entry; the encoded bytes, called a *record*, are buffered here. An idle group is *quiescent* and does not
  * tick. The *meta group* stores the cluster's metadata, and every other group serves a shard.
- *
- * `Waiter` is the service's type for a request that waits for the result of a proposal.
  */
-export class Replica<Waiter> implements AppendSource {
+export class Replica implements ReplicaHandle, AppendSource {
   readonly groupId: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
-  readonly proposals: Proposals<Waiter>;
+  readonly proposals: Proposals;
   /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
   #logConflict = '';
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
@@ -151,7 +128,7 @@ export class Replica<Waiter> implements AppendSource {
    * leader sends entries to all followers at once, rather than to a quorum first.
    */
   appliedObserver: ((applied: number) => void) | null = null;
-  readonly #context: NodeContext<Waiter>;
+  readonly #context: NodeContext;
   readonly #membership: GroupMembers;
   readonly #createSnapshotManager: () => SnapshotManager;
   /** Created on first use, because most replicas never handle a snapshot. */
@@ -165,12 +142,12 @@ export class Replica<Waiter> implements AppendSource {
   readonly #confEntries: ConfEntries;
   /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
-  readonly #compactor: LogCompactor<Waiter>;
-  readonly #diskHealth: DiskHealthMonitor<Waiter>;
+  readonly #compactor: LogCompactor;
+  readonly #diskHealth: DiskHealthMonitor;
   /** Detects implausibly high terms in peers' messages. */
   readonly #termGuard: TermGuard;
   readonly #initialCounts: EntryCounts;
-  #listener: ReplicaListener<Waiter> | null = null;
+  #listener: ReplicaListener | null = null;
   readonly #wantsResults = (from: number, to: number): boolean => this.#listener?.wantsResults(from, to) ?? false;
   #isStopped = false;
   /** The value of `isDiverged` in the previous turn. */
@@ -180,7 +157,7 @@ export class Replica<Waiter> implements AppendSource {
   #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
   #lastRoleState = { role: '', term: 0, leader: 0 };
 
-  constructor(context: NodeContext<Waiter>, init: ReplicaInit) {
+  constructor(context: NodeContext, init: ReplicaInit) {
     const { groupId, membership, onConfCommitted } = init;
     const { storage, network, limits, clock, bufferPool } = context;
     this.groupId = groupId;
@@ -256,7 +233,7 @@ export class Replica<Waiter> implements AppendSource {
     };
   }
 
-  setListener(listener: ReplicaListener<Waiter>): void {
+  setListener(listener: ReplicaListener): void {
     this.#listener = listener;
   }
 
@@ -268,22 +245,90 @@ export class Replica<Waiter> implements AppendSource {
     this.#commitPiggyback.stop();
   }
 
-  // ---- State
+  // ---- State. `ReplicaHandle` documents the members that the service uses.
 
-  /** True if the replica was removed from this node, or the node has stopped. */
+  get replicaId(): ReplicaId {
+    return this.raft.id;
+  }
+
+  get role(): Role {
+    return this.raft.role;
+  }
+
+  get term(): number {
+    return this.raft.term;
+  }
+
+  get leader(): ReplicaId {
+    return this.raft.leader;
+  }
+
+  get transferee(): ReplicaId {
+    return this.raft.transferee;
+  }
+
+  get commitIndex(): number {
+    return this.raft.commit;
+  }
+
+  get lastIndex(): number {
+    return this.raft.lastIndex;
+  }
+
+  get appliedIndex(): number {
+    return this.applier.applied;
+  }
+
+  get applyTarget(): number {
+    return this.applier.target;
+  }
+
+  get hasEntriesToApply(): boolean {
+    return !this.applier.hasNothingToSubmit;
+  }
+
+  get isInstallingSnapshot(): boolean {
+    return this.raft.installing;
+  }
+
+  get latestConf(): Configuration {
+    return this.raft.conf;
+  }
+
+  get blockingFullDisks(): readonly ReplicaId[] {
+    return this.raft.blockingFullDisks;
+  }
+
+  termAt(index: number): number {
+    return this.raft.termAt(index);
+  }
+
+  status(): ReplicaStatus {
+    const { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm } = this.raft;
+    const pendingWriteMs = this.pendingWrites.pendingMs(this.#context.clock.now());
+    return { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm, pendingWriteMs };
+  }
+
+  followerProgress(): readonly ProgressStatus[] {
+    return this.raft.progress();
+  }
+
+  healthOf(member: ReplicaId): Health {
+    return this.raft.healthOf(member);
+  }
+
+  isCaughtUp(member: ReplicaId): boolean {
+    return this.raft.isCaughtUp(member);
+  }
+
   get isStopped(): boolean {
     return this.#isStopped;
   }
 
-  /**
-   * True if a consistency check has found that this replica's data differs from that of a quorum. The replica still
-   * votes and replicates, because its log is intact, but nothing from its state machine may leave the node.
-   */
   get isDiverged(): boolean {
     return this.#confEntries.isDiverged(this.#membership.id);
   }
 
-  /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
   divergedError(): EraftError {
     const { groupId: shard } = this;
     const { nodeId: node } = this.#context;
@@ -298,22 +343,18 @@ export class Replica<Waiter> implements AppendSource {
     return this.raft.epoch;
   }
 
-  /** The revision (sequence number) of the last command in the log, committed or not. */
   get lastRevision(): number {
     return this.#logTail.end.nextRevision - 1;
   }
 
-  /** The clock that is stored in the log and decides expiry. See `LogClock`. */
   get logTime(): LogTail['time'] {
     return this.#logTail.time;
   }
 
-  /** The latest committed configuration. */
   get conf(): GroupConf {
     return this.#membership.conf;
   }
 
-  /** The log index of the latest committed configuration. */
   get confIndex(): number {
     return this.#membership.index;
   }
@@ -323,14 +364,10 @@ export class Replica<Waiter> implements AppendSource {
     return this.#confEntries.knownMembers;
   }
 
-  /** The feature level (version of replicated behaviour) at the end of the log, committed or not. */
   get level(): FeatureLevel {
     return this.#confEntries.level;
   }
 
-  /**
-   * True if this replica is the leader and has applied its no-op entry, and thus everything committed in earlier terms.
-   */
   get isEstablishedLeader(): boolean {
     const { role, term } = this.raft;
     return (
@@ -355,7 +392,6 @@ export class Replica<Waiter> implements AppendSource {
     return !this.pendingWrites.isEmpty || this.applier.awaitsStorage;
   }
 
-  /** True if the disk is full or stalled. */
   get isDiskUnhealthy(): boolean {
     return this.#diskHealth.isUnhealthy;
   }
@@ -408,21 +444,25 @@ export class Replica<Waiter> implements AppendSource {
 
   // ---- Requests from the service
 
-  /** Requests a turn for this replica. */
   schedule(): void {
     this.#context.schedule(this);
   }
 
-  /**
-   * Called after commands were added to `proposals`. Requests a turn, unless the commands are being delayed: the event
-   * that ends the delay causes a turn anyway.
-   */
-  onCommandsAdded(): void {
+  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
+    this.proposals.add(bytes, start, end, commandCount);
+    // Delayed commands need no turn of their own: the event that ends the delay causes one.
     if (this.shouldDelayProposals) this.#context.enqueue(this);
     else this.#context.schedule(this);
   }
 
-  /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */
+  abandonBatches(): number {
+    return this.proposals.abandon();
+  }
+
+  readIndex(context: number): boolean {
+    return this.raft.readIndex(context);
+  }
+
   raiseRevision(revision: number): void {
     this.#logTail.raiseRevision(revision);
   }
@@ -431,10 +471,6 @@ export class Replica<Waiter> implements AppendSource {
     return this.#pauseCount > 0;
   }
 
-  /**
-   * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
-   * once), or when this replica loses or transfers leadership.
-   */
   pauseProposing(): () => void {
     this.#pauseCount++;
     return () => {
@@ -443,18 +479,13 @@ export class Replica<Waiter> implements AppendSource {
     };
   }
 
-  /**
-   * Applies the committed entries in the current turn, because a request waits for them. Normally the write to RocksDB
-   * is deferred, to batch entries.
-   */
   applyNow(): void {
     this.applier.requestApply();
     this.#context.enqueue(this);
   }
 
-  /** Starts a leadership transfer. Returns false if `transferee` cannot take over now. */
-  transferLeadership(transferee: ReplicaId): boolean {
-    return this.raft.transferLeadershipTo(transferee);
+  transferLeadership(transferee?: ReplicaId): boolean {
+    return transferee === undefined ? this.raft.transferLeadership() : this.raft.transferLeadershipTo(transferee);
   }
 
   /**

@@ -20,12 +20,9 @@ import { Quiescence } from './shards/quiescence.js';
  */
 const COMPACTION_CHECKS_PER_TICK = 16;
 
-/**
- * A `Waiter` is the service's object for a client request that waits for its result. It is only passed on to `Replica`.
- */
-export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
+export interface SchedulerOptions extends NodeContext {
   /** This node's replica of the meta group, the Raft group of which every node is a member. */
-  readonly metaReplica: Replica<Waiter>;
+  readonly metaReplica: Replica;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   /** Returns whether this node may vote, acknowledge entries and lead. */
@@ -49,40 +46,40 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
  * - `consistencyChecker` compares the replicas of each group.
  * - `links` measures the links between nodes, and `#slowLeaderDetector` gives up leaderships if they are slow.
  */
-export class Scheduler<Waiter> {
+export class Scheduler {
   /** The replicas that run in the current or next turn. */
-  readonly scheduled = new Set<Replica<Waiter>>();
+  readonly scheduled = new Set<Replica>();
   readonly shardMap: ShardMapCache;
   readonly controlMessages: ControlMessageSender;
-  readonly quiescence: Quiescence<Waiter>;
-  readonly placementCommands: PlacementCommandHandler<Waiter>;
-  readonly descriptorBroadcast: DescriptorBroadcast<Waiter>;
+  readonly quiescence: Quiescence;
+  readonly placementCommands: PlacementCommandHandler;
+  readonly descriptorBroadcast: DescriptorBroadcast;
   readonly antiEntropy: AntiEntropy;
-  readonly partitionDetector: PartitionDetector<Waiter>;
+  readonly partitionDetector: PartitionDetector;
   readonly links: LinkMonitor;
-  readonly lifecycle: ReplicaLifecycle<Waiter>;
-  readonly consistencyChecker: ConsistencyChecker<Waiter>;
-  readonly #slowLeaderDetector: SlowLeaderDetector<Waiter>;
-  readonly #options: SchedulerOptions<Waiter>;
-  readonly #replicas = new Map<number, Replica<Waiter>>();
+  readonly lifecycle: ReplicaLifecycle;
+  readonly consistencyChecker: ConsistencyChecker;
+  readonly #slowLeaderDetector: SlowLeaderDetector;
+  readonly #options: SchedulerOptions;
+  readonly #replicas = new Map<number, Replica>();
   /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
-  readonly #awaitingStorage = new Set<Replica<Waiter>>();
+  readonly #awaitingStorage = new Set<Replica>();
   /**
    * Replicas whose proposals wait for the WAL write in flight, so that all groups can share the next one (group
    * commit).
    */
-  readonly #awaitingGroupCommit = new Set<Replica<Waiter>>();
+  readonly #awaitingGroupCommit = new Set<Replica>();
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
-  #compactionQueue: Replica<Waiter>[] = [];
+  #compactionQueue: Replica[] = [];
   #entryCountsOfRemovedReplicas: EntryCounts = { committed: 0, applied: 0 };
   /** The replica whose entries became durable most recently. */
-  #lastWritten: Replica<Waiter> | undefined;
+  #lastWritten: Replica | undefined;
   /** The number of groups that splits have created, as of the last `onProgress`. */
   #splitCount = 0;
   /** The layer above, such as the key-value service. Null until `attachService`. */
-  #service: MultiRaftService<Waiter> | null = null;
+  #service: MultiRaftService | null = null;
 
-  constructor(options: SchedulerOptions<Waiter>) {
+  constructor(options: SchedulerOptions) {
     this.#options = options;
     const { nodeId, metaReplica, network, clock, storage, nodes } = options;
     this.#replicas.set(metaReplica.groupId, metaReplica);
@@ -100,7 +97,7 @@ export class Scheduler<Waiter> {
     );
     const connectedPeers = (): number[] => nodes().filter(isConnected);
     const { shardMap, controlMessages } = this;
-    const find = (groupId: number): Replica<Waiter> | undefined => this.#replicas.get(groupId);
+    const find = (groupId: number): Replica | undefined => this.#replicas.get(groupId);
     this.descriptorBroadcast = new DescriptorBroadcast({
       nodeId,
       shardMap,
@@ -110,7 +107,7 @@ export class Scheduler<Waiter> {
       find,
     });
     this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.groupId, shardMap, controlMessages, connectedPeers });
-    const replicas = (): Replica<Waiter>[] => [...this.all];
+    const replicas = (): Replica[] => [...this.all];
     this.partitionDetector = new PartitionDetector({
       nodeId,
       metaReplica,
@@ -132,7 +129,7 @@ export class Scheduler<Waiter> {
       hasBrokenLink: (node) => this.partitionDetector.hasBrokenLink(node),
       replicas,
     });
-    this.lifecycle = new ReplicaLifecycle<Waiter>({
+    this.lifecycle = new ReplicaLifecycle({
       ...options,
       controlMessages: this.controlMessages,
       find: (groupId) => this.#replicas.get(groupId),
@@ -147,12 +144,12 @@ export class Scheduler<Waiter> {
     this.lifecycle.open();
   }
 
-  attachService(service: MultiRaftService<Waiter>): void {
+  attachService(service: MultiRaftService): void {
     this.#service = service;
     for (const replica of this.#replicas.values()) replica.setListener(service.onReplicaAdded(replica));
   }
 
-  get all(): Iterable<Replica<Waiter>> {
+  get all(): Iterable<Replica> {
     return this.#replicas.values();
   }
 
@@ -161,12 +158,12 @@ export class Scheduler<Waiter> {
     return [...this.all].reduce(addEntryCounts, this.#entryCountsOfRemovedReplicas);
   }
 
-  find(groupId: number): Replica<Waiter> | undefined {
+  find(groupId: number): Replica | undefined {
     return this.#replicas.get(groupId);
   }
 
   /** Adds the replica to the next turn, and requests that turn. */
-  schedule(replica: Replica<Waiter>): void {
+  schedule(replica: Replica): void {
     this.enqueue(replica);
     this.#options.requestTurn();
   }
@@ -174,13 +171,13 @@ export class Scheduler<Waiter> {
   /**
    * Adds the replica to the current or next turn, without requesting a turn. A quiescent leader becomes active again.
    */
-  enqueue(replica: Replica<Waiter>): void {
+  enqueue(replica: Replica): void {
     this.scheduled.add(replica);
     this.quiescence.onWork(replica);
   }
 
   /** Like `schedule`, but a quiescent replica stays quiescent. */
-  scheduleQuietly(replica: Replica<Waiter>): void {
+  scheduleQuietly(replica: Replica): void {
     this.scheduled.add(replica);
     this.#options.requestTurn();
   }
@@ -275,7 +272,7 @@ export class Scheduler<Waiter> {
    * total size of all snapshots. If one shard fails, the others are still compacted and the first error is thrown at
    * the end.
    */
-  async compact(): ReturnType<Replica<Waiter>['compact']> {
+  async compact(): ReturnType<Replica['compact']> {
     const metaSnapshot = await this.#options.metaReplica.compact();
     let { bytes } = metaSnapshot;
     let failure: unknown;
@@ -310,10 +307,10 @@ export class Scheduler<Waiter> {
     this.lifecycle.onSplitsApplied(children);
     const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
     const present = [...changed].map((groupId) => this.#replicas.get(groupId));
-    this.descriptorBroadcast.onSplit(present.filter((replica): replica is Replica<Waiter> => replica !== undefined));
+    this.descriptorBroadcast.onSplit(present.filter((replica): replica is Replica => replica !== undefined));
   }
 
-  #onReplicaAdded(replica: Replica<Waiter>): void {
+  #onReplicaAdded(replica: Replica): void {
     const { conf, raft } = replica;
     this.#replicas.set(replica.groupId, replica);
     this.quiescence.unquiesce(replica);
@@ -331,7 +328,7 @@ export class Scheduler<Waiter> {
     replicas.get(conf.parent)?.splits.onChildCreated(pendingChild);
   }
 
-  #onReplicaRemoved(replica: Replica<Waiter>): void {
+  #onReplicaRemoved(replica: Replica): void {
     for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
     this.#replicas.delete(replica.groupId);
     if (this.#lastWritten === replica) this.#lastWritten = undefined;
@@ -343,6 +340,6 @@ export class Scheduler<Waiter> {
   }
 }
 
-function addEntryCounts<Waiter>(sum: EntryCounts, { entryCounts }: Replica<Waiter>): EntryCounts {
+function addEntryCounts(sum: EntryCounts, { entryCounts }: Replica): EntryCounts {
   return { committed: sum.committed + entryCounts.committed, applied: sum.applied + entryCounts.applied };
 }

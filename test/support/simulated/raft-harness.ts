@@ -137,7 +137,7 @@ export class RaftHarness implements AsyncDisposable {
   raft(id: number): RaftNode {
     const peerEvents = this.#endpoints.get(id)?.handler;
     assert.ok(this.isUp(id) && peerEvents, `node ${id} is not running`);
-    return (peerEvents as PeerEvents<unknown>).multiRaft.metaReplica.raft;
+    return (peerEvents as PeerEvents).multiRaft.metaReplica.raft;
   }
 
   disconnect(...ids: readonly number[]): void {

@@ -1,6 +1,5 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
-import type { PendingRequest } from '../../../ts/kv/pending-request.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import type { Replica } from '../../../ts/multiraft/replica.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
@@ -36,7 +35,7 @@ export async function runForAsync(sim: Simulation, ms: number): Promise<void> {
 }
 
 /** Returns the node's replica of the group, or undefined if it has none. */
-export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Replica<PendingRequest> | undefined {
+export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Replica | undefined {
   return sim.node(nodeId).multiRaft?.replicas.find((replica) => replica.groupId === groupId);
 }
 

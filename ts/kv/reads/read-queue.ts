@@ -55,7 +55,7 @@ export interface SharedReadState {
 export class ReadQueue {
   readonly #shared: SharedReadState;
   readonly #context: KvContext;
-  readonly #replica: Replica<PendingRequest>;
+  readonly #replica: Replica;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn
@@ -71,13 +71,7 @@ export class ReadQueue {
   /** Created when a read would have to wait for a range deletion. */
   #unappliedWrites: UnappliedWrites | undefined;
 
-  constructor(
-    context: KvContext,
-    replica: Replica<PendingRequest>,
-    shared: SharedReadState,
-    expiry: KeyExpiry,
-    meter: LoadMeter,
-  ) {
+  constructor(context: KvContext, replica: Replica, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
     this.#loadMeter = meter;
     this.#expiry = expiry;
     this.#context = context;

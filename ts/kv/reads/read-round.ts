@@ -22,7 +22,7 @@ export interface PendingScan {
  * reads, which are served from local state on any replica.
  */
 export class ReadRound {
-  readonly replica: Replica<PendingRequest>;
+  readonly replica: Replica;
   /**
    * A pooled buffer with the point reads in the storage engine's format: a sequence of { length u32, tag u32, body,
    * padding to 8 bytes }. The body is one client request, an encoded `ReadBatch` of keys. The tag identifies the
@@ -42,7 +42,7 @@ export class ReadRound {
   /** The index of that read in `reads`. */
   nextRead = 0;
 
-  constructor(replica: Replica<PendingRequest>, buffers: BufferPool, term: number) {
+  constructor(replica: Replica, buffers: BufferPool, term: number) {
     this.replica = replica;
     this.slab = new Slab(buffers);
     this.term = term;

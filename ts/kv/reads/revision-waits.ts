@@ -32,7 +32,7 @@ interface RevisionWait {
  */
 export class RevisionWaits {
   readonly #context: KvContext;
-  readonly #replica: Replica<PendingRequest>;
+  readonly #replica: Replica;
   /** Limits the number and total size of the waiting reads. */
   readonly #budget: RequestBudget;
   #waits: RevisionWait[] = [];
@@ -42,7 +42,7 @@ export class RevisionWaits {
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #lastRange: GroupRange | null = null; // the group's key range at the last `#checkWaits`
 
-  constructor(context: KvContext, replica: Replica<PendingRequest>, budget: RequestBudget) {
+  constructor(context: KvContext, replica: Replica, budget: RequestBudget) {
     this.#context = context;
     this.#replica = replica;
     this.#budget = budget;

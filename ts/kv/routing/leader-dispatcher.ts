@@ -59,7 +59,7 @@ export class LeaderDispatcher {
    * Returns whether this replica transferred its leadership in the previous term, and its successor is reachable. The
    * successor is the current leader if one is known, and otherwise the target of that transfer.
    */
-  #transferredToReachableSuccessor({ raft }: Replica<PendingRequest>): boolean {
+  #transferredToReachableSuccessor({ raft }: Replica): boolean {
     return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
   }
 }
@@ -67,7 +67,7 @@ export class LeaderDispatcher {
 /**
  * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
  */
-function isFromNonMember({ conf }: Replica<PendingRequest>, { requester }: PendingRequest): boolean {
+function isFromNonMember({ conf }: Replica, { requester }: PendingRequest): boolean {
   // `sink.node` is the forwarding node. `replicaOnNode` returns 0 if the Raft configuration has no replica there.
   return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
 }

@@ -4,10 +4,9 @@ import type { Replica } from '../../multiraft/replica.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import type { PendingRequest } from '../pending-request.js';
 
 interface LocalNode {
-  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly multiRaft: MultiRaft;
   readonly network: Network;
   readonly nodeId: ReplicaId;
 }
@@ -18,7 +17,7 @@ interface LocalNode {
  */
 export function explainNoLeader(
   localNode: LocalNode,
-  { groupId: group, raft, isDiverged }: Pick<Replica<PendingRequest>, 'groupId' | 'raft' | 'isDiverged'>,
+  { groupId: group, raft, isDiverged }: Pick<Replica, 'groupId' | 'raft' | 'isDiverged'>,
 ): string | undefined {
   const { multiRaft, network, nodeId } = localNode;
   const { leader, conf } = raft;

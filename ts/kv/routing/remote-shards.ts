@@ -14,8 +14,8 @@ import { LeaderWaitQueue } from './leader-wait-queue.js';
  * Raft messages are not relayed, so the replica falls behind, and requests are routed as if it did not exist.
  */
 export function isCutOffFromLeader(
-  multiRaft: Pick<MultiRaft<PendingRequest>, 'links' | 'shardMap'>,
-  { groupId, raft }: Replica<PendingRequest>,
+  multiRaft: Pick<MultiRaft, 'links' | 'shardMap'>,
+  { groupId, raft }: Replica,
 ): boolean {
   return raft.leader === 0 && multiRaft.links.relayTo(multiRaft.shardMap.find(groupId)?.leader ?? 0) !== undefined;
 }

@@ -35,7 +35,7 @@ import { rejectIfStaleRoute } from './stale-route.js';
 
 /** The handlers to which the router dispatches frames. */
 export interface RouterDeps extends ScanHandlerDeps {
-  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly multiRaft: MultiRaft;
   readonly handshakes: HandshakeHandler;
   readonly remoteShards: RemoteShardRouter;
   readonly deadlines: DeadlineWheel;

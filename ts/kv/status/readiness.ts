@@ -3,7 +3,6 @@ import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import type { Replica } from '../../multiraft/replica.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { PendingRequest } from '../pending-request.js';
 import type { NodeRole } from './status.js';
 
 /**
@@ -24,7 +23,7 @@ const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
 };
 
 export interface ReadinessDeps {
-  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly multiRaft: MultiRaft;
   readonly clock: Clock;
   readonly role: () => NodeRole;
   /** Returns false while access control would turn users away because their accounts are not available. */
@@ -49,7 +48,7 @@ interface CatchUp {
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
-  readonly #catchUps = new WeakMap<Replica<PendingRequest>, CatchUp>();
+  readonly #catchUps = new WeakMap<Replica, CatchUp>();
   /** A group whose replica has yet to catch up. Once undefined, it stays so. */
   #laggingGroup: number | undefined = META_GROUP;
 
@@ -87,7 +86,7 @@ export class Readiness {
   }
 
   /** Updates `catchUp`, and returns true if the node need no longer wait for the replica. */
-  #advance(replica: Replica<PendingRequest>, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
+  #advance(replica: Replica, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
     const { multiRaft, clock } = this.#deps;
     const { raft, applier } = replica;
     const now = clock.now();
@@ -106,7 +105,7 @@ export class Readiness {
   #isDiskStalled(): boolean {
     const { multiRaft, clock } = this.#deps;
     const now = clock.now();
-    const isStalled = ({ pendingWrites }: Replica<PendingRequest>) => pendingWrites.pendingMs(now) > DISK_STALL_MS_MAX;
+    const isStalled = ({ pendingWrites }: Replica) => pendingWrites.pendingMs(now) > DISK_STALL_MS_MAX;
     return !multiRaft.progress.diskFull && multiRaft.replicas.some(isStalled);
   }
 

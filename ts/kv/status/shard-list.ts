@@ -4,7 +4,6 @@ import type { MultiRaft } from '../../multiraft/multi-raft.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { PendingRequest } from '../pending-request.js';
 
 /** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;
@@ -57,7 +56,7 @@ const APPLY_LAG_MAX = 100;
  * Counts the shards that this node holds, leads, and is behind in. The meta group (group 1) counts as a held shard only
  * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
  */
-export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
+export function countLocalShards(multiRaft: MultiRaft, stateMachine: StateMachine): LocalShardCounts {
   const metaGroup = multiRaft.metaReplica.groupId;
   const held = multiRaft.replicas.filter(
     ({ groupId, applier }) =>

@@ -61,7 +61,7 @@ const ALL_CHANGES_REQUEST = {
  */
 export class ChangeFeed {
   readonly #context: KvContext;
-  readonly #replica: Replica<PendingRequest>;
+  readonly #replica: Replica;
   readonly #readExecutor: ReadExecutor;
   readonly #budget: RequestBudget;
   readonly #watchers = new WatcherSet();
@@ -79,7 +79,7 @@ export class ChangeFeed {
   #lastApplyPosition = 0;
 
   /** @param budget - The node-wide limit on the number and total size of watch requests. */
-  constructor(context: KvContext, replica: Replica<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
+  constructor(context: KvContext, replica: Replica, readExecutor: ReadExecutor, budget: RequestBudget) {
     this.#context = context;
     this.#replica = replica;
     this.#readExecutor = readExecutor;

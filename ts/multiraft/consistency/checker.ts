@@ -34,19 +34,19 @@ const START_INTERVAL_MS = 1_000;
 /** An operator's request is cancelled if its client has not polled for this long. */
 const ABANDONED_MS = 30_000;
 
-export interface ConsistencyCheckerOptions<Waiter> extends NodeContext<Waiter> {
+export interface ConsistencyCheckerOptions extends NodeContext {
   readonly controlMessages: ControlMessageSender;
   readonly shardMap: ShardMapCache;
-  readonly find: (group: number) => Replica<Waiter> | undefined;
-  readonly replicas: () => readonly Replica<Waiter>[];
+  readonly find: (group: number) => Replica | undefined;
+  readonly replicas: () => readonly Replica[];
   readonly requestTurn: () => void;
 }
 
 /** A procedure on a group that this node leads. */
-interface Operation<Waiter> {
-  readonly replica: Replica<Waiter>;
+interface Operation {
+  readonly replica: Replica;
   readonly term: number;
-  readonly procedure: Procedure<Waiter>;
+  readonly procedure: Procedure;
   readonly steps: Steps<ShardCheck | undefined>;
   /** The id of the operator's request, or undefined for a background check. */
   readonly requestId: number | undefined;
@@ -55,17 +55,17 @@ interface Operation<Waiter> {
 }
 
 /** Runs at most one operation per group, and at most one background check per node. */
-export class ConsistencyChecker<Waiter> {
-  readonly #options: ConsistencyCheckerOptions<Waiter>;
+export class ConsistencyChecker {
+  readonly #options: ConsistencyCheckerOptions;
   readonly #procedureOptions: ProcedureOptions;
-  readonly #localTasks: LocalTasks<Waiter>;
-  readonly #operations = new Map<number, Operation<Waiter>>();
+  readonly #localTasks: LocalTasks;
+  readonly #operations = new Map<number, Operation>();
   /** The earliest time of each replica's next background check. */
-  readonly #retryAt = new WeakMap<Replica<Waiter>, number>();
+  readonly #retryAt = new WeakMap<Replica, number>();
   #nextStartAt: number;
   #lastTaskId = 0;
 
-  constructor(options: ConsistencyCheckerOptions<Waiter>) {
+  constructor(options: ConsistencyCheckerOptions) {
     this.#options = options;
     const { nodeId, network, storage, clock } = options;
     const send = (node: number, message: ReplicaTaskRequest | ReplicaTaskReport): void => {
@@ -106,7 +106,7 @@ export class ConsistencyChecker<Waiter> {
    *
    * @throws EraftError if the request has failed.
    */
-  poll(replica: Replica<Waiter>, request: ConsistencyRequest): ConsistencyReply {
+  poll(replica: Replica, request: ConsistencyRequest): ConsistencyReply {
     let operation = this.#operations.get(replica.groupId);
     if (operation?.requestId === undefined) operation = this.#start(replica, request);
     if (operation.requestId !== request.id) return {};
@@ -162,7 +162,7 @@ export class ConsistencyChecker<Waiter> {
     if (next !== undefined) this.#advance(this.#start(next.replica, /* request */ undefined));
   }
 
-  #start(replica: Replica<Waiter>, request: ConsistencyRequest | undefined): Operation<Waiter> {
+  #start(replica: Replica, request: ConsistencyRequest | undefined): Operation {
     const previous = this.#operations.get(replica.groupId);
     if (previous !== undefined) this.#drop(previous);
     const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
@@ -174,7 +174,7 @@ export class ConsistencyChecker<Waiter> {
   }
 
   /** Runs the operation's next steps. After a leader change it is dropped, and the new leader starts it again. */
-  #advance(operation: Operation<Waiter>): void {
+  #advance(operation: Operation): void {
     const { replica, term, steps } = operation;
     if (replica.isStopped || replica.raft.role !== 'leader' || replica.raft.term !== term) this.#drop(operation);
     else if (operation.outcome === undefined) {
@@ -190,7 +190,7 @@ export class ConsistencyChecker<Waiter> {
     }
   }
 
-  #drop({ replica, steps }: Operation<Waiter>): void {
+  #drop({ replica, steps }: Operation): void {
     steps.return(undefined);
     this.#operations.delete(replica.groupId);
   }

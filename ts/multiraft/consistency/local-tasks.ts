@@ -20,22 +20,22 @@ const LEASE_MS = 10_000;
 /** A digest fails if the replica takes longer than this to reach its index, or the disk to perform one step. */
 const WAIT_MS_MAX = 30_000;
 
-export interface LocalTasksOptions<Waiter> {
+export interface LocalTasksOptions {
   readonly snapshots: SnapshotStore;
   readonly tags: RequestTags;
   readonly clock: Clock;
-  readonly find: (group: number) => Replica<Waiter> | undefined;
+  readonly find: (group: number) => Replica | undefined;
   /** Makes the event loop process the replica soon, without waking its group if that is quiescent. */
-  readonly scheduleQuietly: (replica: Replica<Waiter>) => void;
+  readonly scheduleQuietly: (replica: Replica) => void;
   readonly sendReport: (node: number, report: ReplicaTaskReport) => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
 }
 
-interface Task<Waiter> {
+interface Task {
   readonly request: ReplicaTaskRequest;
   readonly leaderNode: number;
-  readonly replica: Replica<Waiter>;
+  readonly replica: Replica;
   readonly createdAt: number;
   lastRequestAt: number;
   /** Only a digest is `waiting` for its index to be applied, and then `digesting`. */
@@ -44,17 +44,17 @@ interface Task<Waiter> {
 }
 
 /** Runs at most one task per group. The digests of all groups take turns, one step at a time, on one throttle. */
-export class LocalTasks<Waiter> {
-  readonly #options: LocalTasksOptions<Waiter>;
+export class LocalTasks {
+  readonly #options: LocalTasksOptions;
   readonly #clock: Clock;
   /** By group, oldest first. */
-  readonly #tasks = new Map<number, Task<Waiter>>();
+  readonly #tasks = new Map<number, Task>();
   /** When the step in progress was submitted. */
   #stepStartedAt: number | undefined;
   #pause: { readonly timer: Timer; readonly isBackground: boolean } | undefined;
   #isStopped = false;
 
-  constructor(options: LocalTasksOptions<Waiter>) {
+  constructor(options: LocalTasksOptions) {
     this.#options = options;
     this.#clock = withErrorHandler(options.clock, options.fail);
   }
@@ -102,7 +102,7 @@ export class LocalTasks<Waiter> {
     this.#tasks.clear();
   }
 
-  #archive(task: Task<Waiter>): void {
+  #archive(task: Task): void {
     task.state = 'archiving';
     const tag = this.#tagFor((outcome) => this.#finish(task, outcome));
     this.#options.snapshots.archive(task.request.group, tag);
@@ -113,7 +113,7 @@ export class LocalTasks<Waiter> {
   // Why:     `startDigest` returns the applied index that is stored in the RocksDB snapshot which it has pinned. If the
   //          replica has passed the index, it reports a problem instead of a digest.
   // Tested:  test/scenarios/consistency.test.ts; the simulator's NoFalseDivergence invariant.
-  #awaitIndex(task: Task<Waiter>): void {
+  #awaitIndex(task: Task): void {
     const { group, index, isUrgent } = task.request;
     // The applier stops only for the duration of the callback.
     task.replica.applier.stopAt(index, () => {
@@ -160,19 +160,19 @@ export class LocalTasks<Waiter> {
     this.#startStep();
   }
 
-  #finish(task: Task<Waiter>, outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>): void {
+  #finish(task: Task, outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>): void {
     if (task.state === 'finished') return;
     this.#release(task);
     task.report = { ...task.report, ...outcome };
     this.#options.sendReport(task.leaderNode, task.report);
   }
 
-  #drop(task: Task<Waiter>): void {
+  #drop(task: Task): void {
     this.#release(task);
     this.#tasks.delete(task.request.group);
   }
 
-  #release(task: Task<Waiter>): void {
+  #release(task: Task): void {
     if (task.state === 'waiting') {
       task.replica.applier.cancelStop();
       if (!task.replica.isStopped) this.#options.scheduleQuietly(task.replica);

@@ -41,16 +41,16 @@ interface RemoteTask {
 }
 
 /** One check or rebuild. The caller must drop it when the replica is no longer the leader of the same term. */
-export class Procedure<Waiter> {
+export class Procedure {
   /** The file in which a rebuild has kept the member's old data. */
   archive: string | undefined;
   readonly #options: ProcedureOptions;
-  readonly #replica: Replica<Waiter>;
+  readonly #replica: Replica;
   readonly #isUrgent: boolean;
   #taskId = 0;
   #tasks: readonly RemoteTask[] = [];
 
-  constructor(options: ProcedureOptions, replica: Replica<Waiter>, isUrgent: boolean) {
+  constructor(options: ProcedureOptions, replica: Replica, isUrgent: boolean) {
     this.#options = options;
     this.#replica = replica;
     this.#isUrgent = isUrgent;

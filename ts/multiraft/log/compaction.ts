@@ -26,11 +26,10 @@ export interface LogCompactorOptions {
 
 /**
  * Compacts the log of one replica as far as the retention policy (retention.ts) allows. An entry can be discarded only
- * after the store (RocksDB) has flushed its effects to disk. The type parameter `Waiter` is that of `Replica`, and is
- * not used here.
+ * after the store (RocksDB) has flushed its effects to disk.
  */
-export class LogCompactor<Waiter> {
-  readonly #replica: Replica<Waiter>;
+export class LogCompactor {
+  readonly #replica: Replica;
   readonly #options: LogCompactorOptions;
   readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
@@ -46,7 +45,7 @@ export class LogCompactor<Waiter> {
    *   entries after `retainAfterIndex`. To keep those, the log may grow to `logLimitFactor` times its limits.
    */
   constructor(
-    replica: Replica<Waiter>,
+    replica: Replica,
     options: LogCompactorOptions,
     snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>,
   ) {

@@ -33,7 +33,7 @@ interface LeaderEntriesDeps {
   /**
    * Holds the clients' pending proposals. It is used here only to allocate records, the encoded form of log entries.
    */
-  readonly proposals: Proposals<unknown>;
+  readonly proposals: Proposals;
   readonly splits: SplitTracker;
   /** The highest revision in the log. */
   readonly lastRevision: number;
@@ -179,12 +179,12 @@ export class LeaderEntries {
   }
 
   /** Completes the header of a proposed entry's record, and keeps the record for the WAL write. */
-  #seal(index: number, kind: number, record: PendingRecord<unknown>): void {
+  #seal(index: number, kind: number, record: PendingRecord): void {
     this.#logTail.seal({ index, term: this.#replica.raft.term, bytes: paddedSizeOf(record) }, kind, record);
   }
 }
 
 /** Returns the record's size with header and padding. */
-function paddedSizeOf(record: PendingRecord<unknown>): number {
+function paddedSizeOf(record: PendingRecord): number {
   return recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
 }

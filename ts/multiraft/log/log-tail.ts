@@ -68,12 +68,7 @@ export class LogTail {
    * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log. `kind` is one
    * of `RECORD_KINDS`.
    */
-  seal(
-    entry: Entry,
-    kind: number,
-    { slab, start, end, commandCount }: Omit<PendingRecord<unknown>, 'waiters'>,
-    time = this.advanceTime(),
-  ): void {
+  seal(entry: Entry, kind: number, { slab, start, end, commandCount }: PendingRecord, time = this.advanceTime()): void {
     const { index, term } = entry;
     const skipped = Math.min(Math.max(0, this.#revisionToExceed + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
     const firstRevision = this.#end.nextRevision + skipped;

@@ -7,15 +7,14 @@ const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
 /**
  * A record (an encoded log entry) under construction, at `[start, end)` of the growable buffer `slab`. It has space for
- * the header, followed by batches. A batch is the commands of one client request, and has one *waiter*: the object
- * through which the caller later delivers the batch's results.
+ * the header, followed by batches. A batch is the commands of one client request.
  */
-export interface PendingRecord<Waiter> {
+export interface PendingRecord {
   readonly slab: Slab;
   readonly start: number;
   end: number;
   commandCount: number;
-  readonly waiters: Waiter[];
+  batchCount: number;
 }
 
 /**
@@ -24,13 +23,13 @@ export interface PendingRecord<Waiter> {
  *
  * A record's payload is a sequence of `u32 length | u32 zero | batch | zero padding to a multiple of 8 bytes`.
  */
-export class Proposals<Waiter> {
+export class Proposals {
   /** Holds the records that `internalRecord` returned in this turn (iteration of the event loop). */
   readonly #internalSlab: Slab;
   /** Holds the records that are being accumulated. */
   #activeSlab: Slab;
   #drainedSlab: Slab; // holds the records that `drain` returned in this turn
-  #records: PendingRecord<Waiter>[] = [];
+  #records: PendingRecord[] = [];
 
   constructor(bufferPool: BufferPool) {
     this.#internalSlab = new Slab(bufferPool);
@@ -48,7 +47,7 @@ export class Proposals<Waiter> {
   }
 
   /** Adds the batch `bytes[start, end)`, which the caller must have validated. */
-  add(bytes: Uint8Array, start: number, end: number, commandCount: number, waiter: Waiter): void {
+  add(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
     const length = end - start;
     const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
     let record = this.#records.at(-1);
@@ -59,7 +58,7 @@ export class Proposals<Waiter> {
         start: offset,
         end: offset + RECORD_HEADER_BYTES,
         commandCount: 0,
-        waiters: [],
+        batchCount: 0,
       };
       this.#records.push(record);
     }
@@ -71,25 +70,31 @@ export class Proposals<Waiter> {
     for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slabBytes[i] = 0;
     record.end = offset + paddedLength;
     record.commandCount += commandCount;
-    record.waiters.push(waiter);
+    record.batchCount++;
   }
 
   /**
    * Returns a record for an entry that holds no client batches: a no-op, a Raft configuration or a shard split. It is
    * not added to the accumulated records.
    */
-  internalRecord(payload: Uint8Array): PendingRecord<Waiter> {
+  internalRecord(payload: Uint8Array): PendingRecord {
     const { length } = payload;
     const start = this.#internalSlab.allocate(recordBytes(length));
     this.#internalSlab.bytes.set(payload, start + RECORD_HEADER_BYTES);
-    return { slab: this.#internalSlab, start, end: start + RECORD_HEADER_BYTES + length, commandCount: 0, waiters: [] };
+    return {
+      slab: this.#internalSlab,
+      start,
+      end: start + RECORD_HEADER_BYTES + length,
+      commandCount: 0,
+      batchCount: 0,
+    };
   }
 
   /**
    * Removes and returns the accumulated records, in order. Throws if records were already drained since the last
    * `clear`, which runs at the end of each event-loop turn.
    */
-  drain(): PendingRecord<Waiter>[] {
+  drain(): PendingRecord[] {
     const records = this.#records;
     if (records.length === 0) return records;
     if (this.#drainedSlab.used > 0) throw new Error('proposals were already drained in this turn');
@@ -98,13 +103,9 @@ export class Proposals<Waiter> {
     return records;
   }
 
-  /**
-   * Removes and returns the accumulated records, for a caller that will reject their waiters instead of proposing them.
-   */
-  abandon(): PendingRecord<Waiter>[] {
-    const records = this.#records;
-    this.#records = [];
-    return records;
+  /** Discards the accumulated records, and returns the number of batches in them. */
+  abandon(): number {
+    return this.#records.splice(0).reduce((count, record) => count + record.batchCount, 0);
   }
 
   /** Releases the buffers of the records that `drain` and `internalRecord` have returned. */

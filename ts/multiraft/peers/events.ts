@@ -14,28 +14,27 @@ import type { Scheduler } from '../scheduler.js';
 import type { QuiesceMessage } from '../shards/quiescence.js';
 import { Inbox } from './inbox.js';
 
-/** `Waiter` is the service's type for a request that waits for the result of a proposal. */
-export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
+export interface PeerEventsOptions extends NodeContext {
   /** Checks the identities of this node and its peers, and decides whether this node may participate in Raft. */
   readonly admission: Admission;
   /** This node's replica of the meta group, the Raft group that stores cluster metadata and includes every node. */
-  readonly metaReplica: Replica<Waiter>;
+  readonly metaReplica: Replica;
   /** Holds the local replicas, and the components that create, remove and quiesce (suspend when idle) them. */
-  readonly scheduler: Scheduler<Waiter>;
+  readonly scheduler: Scheduler;
   /** The layer above Raft, which handles forwarded client requests and join requests. */
-  readonly service: MultiRaftService<Waiter>;
+  readonly service: MultiRaftService;
 }
 
 /**
  * Implements the network's callbacks for `MultiRaft`: routes handshake messages (hellos), connection changes and frames
  * to the components that handle them.
  */
-export class PeerEvents<Waiter> implements NetworkHandler {
-  readonly multiRaft: MultiRaft<Waiter>;
-  readonly #options: PeerEventsOptions<Waiter>;
-  readonly #inbox: Inbox<Waiter>;
+export class PeerEvents implements NetworkHandler {
+  readonly multiRaft: MultiRaft;
+  readonly #options: PeerEventsOptions;
+  readonly #inbox: Inbox;
 
-  constructor(multiRaft: MultiRaft<Waiter>, options: PeerEventsOptions<Waiter>) {
+  constructor(multiRaft: MultiRaft, options: PeerEventsOptions) {
     this.multiRaft = multiRaft;
     this.#options = options;
     const { nodeId, scheduler, metaReplica, admission, scheduleQuietly, fail } = options;

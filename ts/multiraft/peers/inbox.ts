@@ -5,18 +5,18 @@ import { malformed } from '../../proto/table-reader.js';
 import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../replica.js';
 
-export interface InboxOptions<Waiter> {
+export interface InboxOptions {
   readonly nodeId: number;
   /** Returns this node's replica of the group, if it has one. */
-  readonly find: (groupId: number) => Replica<Waiter> | undefined;
+  readonly find: (groupId: number) => Replica | undefined;
   /** Called with a message from node `from` for a replica that is not on this node. */
   readonly onUnknownReplica: (from: number, groupId: number, message: Message) => void;
   /** Returns whether the group accepts messages from this message's sender. */
-  readonly acceptsSender: (replica: Replica<Waiter>, message: Message) => boolean;
+  readonly acceptsSender: (replica: Replica, message: Message) => boolean;
   /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly isParticipating: () => boolean;
   /** Called just before a valid message is passed to the Raft core. */
-  readonly onMessage: (replica: Replica<Waiter>, message: Message) => void;
+  readonly onMessage: (replica: Replica, message: Message) => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
 }
@@ -25,10 +25,10 @@ export interface InboxOptions<Waiter> {
  * Decodes and validates Raft messages from peers. A message that no correct replica could send never reaches a Raft
  * core.
  */
-export class Inbox<Waiter> {
-  readonly #options: InboxOptions<Waiter>;
+export class Inbox {
+  readonly #options: InboxOptions;
 
-  constructor(options: InboxOptions<Waiter>) {
+  constructor(options: InboxOptions) {
     this.#options = options;
   }
 

@@ -29,16 +29,16 @@ const YIELD_WARNING =
 
 export type ConnectivityMessage = ControlMessage & { type: 'unreachableCount' | 'reconnect' };
 
-export interface PartitionDetectorOptions<Waiter> {
+export interface PartitionDetectorOptions {
   readonly nodeId: number;
   /** This node's replica of the meta group, the Raft group whose configuration lists all nodes of the cluster. */
-  readonly metaReplica: Replica<Waiter>;
+  readonly metaReplica: Replica;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
   readonly network: Pick<Network, 'connected' | 'disconnect'>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
-  readonly replicas: () => Iterable<Replica<Waiter>>;
+  readonly replicas: () => Iterable<Replica>;
 }
 
 // SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
@@ -50,9 +50,9 @@ export interface PartitionDetectorOptions<Waiter> {
 //          link.
 // Tested:  test/scenarios/shards/partial-partition.test.ts
 /** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
-export class PartitionDetector<Waiter> {
+export class PartitionDetector {
   readonly flapDetector = new FlapDetector();
-  readonly #options: PartitionDetectorOptions<Waiter>;
+  readonly #options: PartitionDetectorOptions;
   /** The number of peers that each node, including this one, cannot reach, and the time of that report. */
   readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
   /** For each node whose count is above the minimum, the time at which it rose above it. */
@@ -65,7 +65,7 @@ export class PartitionDetector<Waiter> {
   #confIndex = 0;
   #lastCheckAt = 0;
 
-  constructor(options: PartitionDetectorOptions<Waiter>) {
+  constructor(options: PartitionDetectorOptions) {
     this.#options = options;
   }
 
@@ -149,7 +149,7 @@ export class PartitionDetector<Waiter> {
    * Transfers leadership to the voter with the fewest unreachable peers, if that is fewer than `ownCount`. Voters with
    * an unhealthy disk are skipped.
    */
-  #yieldLeadership(replica: Replica<Waiter>, ownCount: number): void {
+  #yieldLeadership(replica: Replica, ownCount: number): void {
     const { raft } = replica;
     if (raft.role !== 'leader') return;
     const countOf = (replicaId: number): number => this.#unreachableCounts.get(nodeOf(replicaId))?.count ?? ownCount;

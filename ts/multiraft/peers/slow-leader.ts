@@ -13,12 +13,12 @@ const CHECK_INTERVAL_MS = 3_000;
 const YIELD_WARNING =
   'transferring leadership away from this node because its network is slow; run eraft doctor to see the round-trip times';
 
-export interface SlowLeaderDetectorOptions<Waiter> {
+export interface SlowLeaderDetectorOptions {
   readonly nodeId: number;
   readonly logger: Logger;
   readonly links: Pick<LinkMonitor, 'hasSlowLink' | 'fasterLeaders'>;
   readonly hasBrokenLink: (node: number) => boolean;
-  readonly replicas: () => readonly Replica<Waiter>[];
+  readonly replicas: () => readonly Replica[];
 }
 
 // SAFETY: a leader whose network is slow, but not so slow that its followers start an election.
@@ -28,13 +28,13 @@ export interface SlowLeaderDetectorOptions<Waiter> {
 //          because of its disk or a broken link, is not chosen.
 // Tested:  test/scenarios/shards/slow-network.test.ts
 /** Gives up the leaderships for which this node's links are too slow. */
-export class SlowLeaderDetector<Waiter> {
-  readonly #options: SlowLeaderDetectorOptions<Waiter>;
+export class SlowLeaderDetector {
+  readonly #options: SlowLeaderDetectorOptions;
   /** The groups that this node led, and was too slow for, at the last check. */
   #slowGroups = new Set<number>();
   #lastCheckAt = 0;
 
-  constructor(options: SlowLeaderDetectorOptions<Waiter>) {
+  constructor(options: SlowLeaderDetectorOptions) {
     this.#options = options;
   }
 
@@ -59,7 +59,7 @@ export class SlowLeaderDetector<Waiter> {
   }
 
   /** Returns the replica ids of the voters that should lead instead of `replica`, best first. */
-  #fasterVoters({ raft }: Replica<Waiter>): number[] {
+  #fasterVoters({ raft }: Replica): number[] {
     if (raft.role !== 'leader') return [];
     const { nodeId, links, hasBrokenLink } = this.#options;
     const { voters } = raft.conf;

@@ -2,19 +2,17 @@
 // parent's replicas. The *meta group* stores the cluster's metadata. It splits only once, when it hands all user keys
 // to the *first shard*, and its key range is marked `system` from then on. A *tombstone* is a durable mark that a
 // replica id must never be used in a group on this node again.
-//
-// The type parameter `Waiter` is only passed through to `Replica`.
 import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, Storage } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
 
-export interface CreationGuardOptions<Waiter> {
+export interface CreationGuardOptions {
   readonly storage: Storage;
   readonly nodeId: number;
   readonly metaGroupId: number;
   /** Returns the local replica of a group, if there is one. */
-  readonly find: (groupId: number) => Replica<Waiter> | undefined;
+  readonly find: (groupId: number) => Replica | undefined;
   /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
 }
@@ -33,10 +31,10 @@ export interface CreationGuardOptions<Waiter> {
 //
 // Tested:  test/kv/replica-creation.test.ts
 /** Decides whether a replica may be created on this node. */
-export class CreationGuard<Waiter> {
-  readonly #options: CreationGuardOptions<Waiter>;
+export class CreationGuard {
+  readonly #options: CreationGuardOptions;
 
-  constructor(options: CreationGuardOptions<Waiter>) {
+  constructor(options: CreationGuardOptions) {
     this.#options = options;
   }
 

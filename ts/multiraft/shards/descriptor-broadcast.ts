@@ -11,15 +11,14 @@ import type { Replica } from '../replica.js';
 /** How often the sizes of shards are measured. Idle shards are skipped. */
 const MEASURE_INTERVAL_MS = 5_000;
 
-/** `Waiter` is the type of a request that waits on a replica. This file does not use it. */
-export interface DescriptorBroadcastOptions<Waiter> {
+export interface DescriptorBroadcastOptions {
   readonly nodeId: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
   /** Returns the local replica of a group, if there is one. */
-  readonly find: (groupId: number) => Replica<Waiter> | undefined;
+  readonly find: (groupId: number) => Replica | undefined;
 }
 
 /** The values whose change triggers a broadcast. */
@@ -39,15 +38,15 @@ interface BroadcastState {
  * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes, and `AntiEntropy` repairs
  * lost broadcasts.
  */
-export class DescriptorBroadcast<Waiter> {
-  readonly #options: DescriptorBroadcastOptions<Waiter>;
+export class DescriptorBroadcast {
+  readonly #options: DescriptorBroadcastOptions;
   /** The state of each local group at its last broadcast. */
   readonly #lastBroadcast = new Map<number, BroadcastState>();
   /** The last measured size class of each shard that this node leads. */
   readonly #sizeClasses = new Map<number, number>();
   #measuredAt = 0;
 
-  constructor(options: DescriptorBroadcastOptions<Waiter>) {
+  constructor(options: DescriptorBroadcastOptions) {
     this.#options = options;
   }
 
@@ -55,7 +54,7 @@ export class DescriptorBroadcast<Waiter> {
    * Updates the size classes of the shards that this node leads, at most once per `MEASURE_INTERVAL_MS`. Called on each
    * tick. An *established* leader is one that has applied its no-op entry.
    */
-  measureSizes(now: number, activeReplicas: Iterable<Replica<Waiter>>): void {
+  measureSizes(now: number, activeReplicas: Iterable<Replica>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
     this.#measuredAt = now;
     for (const replica of activeReplicas) {
@@ -72,7 +71,7 @@ export class DescriptorBroadcast<Waiter> {
    * broadcasts its descriptor just once, when it starts, in case no other node knows the group. Returns whether the
    * local shard map has changed.
    */
-  broadcastChanges(processedReplicas: Iterable<Replica<Waiter>>): boolean {
+  broadcastChanges(processedReplicas: Iterable<Replica>): boolean {
     const { version } = this.#options.shardMap;
     for (const replica of processedReplicas) {
       if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.groupId)) this.#broadcastIfChanged(replica);
@@ -85,7 +84,7 @@ export class DescriptorBroadcast<Waiter> {
    * Broadcasts the descriptors of the old and new shards after a split. Any replica may do so. A follower's broadcast
    * names no leader, which the leader's own broadcast adds later.
    */
-  onSplit(replicas: readonly Replica<Waiter>[]): void {
+  onSplit(replicas: readonly Replica[]): void {
     for (const replica of replicas) this.#broadcastIfChanged(replica);
   }
 
@@ -122,7 +121,7 @@ export class DescriptorBroadcast<Waiter> {
     this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
 
-  #broadcastIfChanged(replica: Replica<Waiter>): void {
+  #broadcastIfChanged(replica: Replica): void {
     const { raft, confIndex, splits, applier, isEstablishedLeader } = replica;
     // Wait until the configuration is applied, so that the members and the key range are from the same point in the
     // log.
@@ -149,7 +148,7 @@ export class DescriptorBroadcast<Waiter> {
    * Returns null if the replica has no state yet. The result's `system` marks the group that holds cluster metadata
    * instead of user keys, and `origin` describes the split that created the shard.
    */
-  #buildDescriptor({ groupId, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
+  #buildDescriptor({ groupId, conf, confIndex, applier }: Replica, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);

@@ -13,26 +13,25 @@ import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
-/** `Waiter` is the type of a request that waits on a replica. It is only passed through to `Replica`. */
-export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
+export interface ReplicaLifecycleOptions extends NodeContext {
   readonly controlMessages: ControlMessageSender;
   /** Returns whether this node may vote, acknowledge entries and lead. */
   readonly isParticipating: () => boolean;
   /** Returns the local replica of any group, including the meta group. */
-  readonly find: (group: number) => Replica<Waiter> | undefined;
+  readonly find: (group: number) => Replica | undefined;
   /** Returns whether the local replica of the meta group is repairing a damaged log. */
   readonly isRepairing: () => boolean;
   /**
    * Returns the nodes that have a replica of the group, according to this node's cache of all shards (the shard map).
    */
   readonly nodesOf: (group: number) => readonly number[];
-  readonly onReplicaAdded: (localReplica: Replica<Waiter>) => void;
-  readonly onReplicaRemoved: (localReplica: Replica<Waiter>) => void;
+  readonly onReplicaAdded: (localReplica: Replica) => void;
+  readonly onReplicaRemoved: (localReplica: Replica) => void;
 }
 
 /** The local replica of a shard, with its bookkeeping. */
-interface LocalShard<Waiter> {
-  readonly localReplica: Replica<Waiter>;
+interface LocalShard {
+  readonly localReplica: Replica;
   readonly members: ShardMembers;
   /**
    * The shard's start key if the replica was created on a peer's request, and so has no stored key range at first.
@@ -66,18 +65,18 @@ const NO_KEY = new Uint8Array(0);
  * Assumes: the transport has authenticated the sender.
  * Tested:  test/kv/placement.test.ts
  */
-export class ReplicaLifecycle<Waiter> {
-  readonly #options: ReplicaLifecycleOptions<Waiter>;
-  readonly #shards = new Map<number, LocalShard<Waiter>>();
+export class ReplicaLifecycle {
+  readonly #options: ReplicaLifecycleOptions;
+  readonly #shards = new Map<number, LocalShard>();
   readonly #tombstones: Map<number, ReplicaId>;
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
   readonly #lostReplicas: LostReplicas;
-  readonly #creationGuard: CreationGuard<Waiter>;
+  readonly #creationGuard: CreationGuard;
   /** Deletions that failed, and are retried on the next tick. */
   #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
 
-  constructor(options: ReplicaLifecycleOptions<Waiter>) {
+  constructor(options: ReplicaLifecycleOptions) {
     this.#options = options;
     this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
@@ -113,7 +112,7 @@ export class ReplicaLifecycle<Waiter> {
     }
   }
 
-  find(group: number): Replica<Waiter> | undefined {
+  find(group: number): Replica | undefined {
     return this.#shards.get(group)?.localReplica;
   }
 
@@ -202,7 +201,7 @@ export class ReplicaLifecycle<Waiter> {
    * Returns whether the group accepts messages from replica `from`. A removed replica is sent a removal notice instead,
    * unless it is still the leader and has yet to transfer leadership.
    */
-  acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
+  acceptsSender(localReplica: Replica, { from }: Pick<Message, 'from'>): boolean {
     const { groupId: group, conf, raft } = localReplica;
     if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
     this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
@@ -220,7 +219,7 @@ export class ReplicaLifecycle<Waiter> {
     else if (message.type === 'replicaRemoved') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
-  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
+  #onRemovalNotice(group: number, replicaId: ReplicaId, shard: LocalShard | undefined): void {
     if (shard !== undefined && shard.members.id <= replicaId) this.#stopAndDelete(shard);
     const lostReplicaId = this.#lostReplicas.removeUpTo(group, replicaId);
     if (lostReplicaId !== 0) this.#deleteReplica(group, lostReplicaId);
@@ -230,7 +229,7 @@ export class ReplicaLifecycle<Waiter> {
    * Destroys the replicas that were removed from their groups. Only `activeReplicas` are checked: an idle replica that
    * has stopped ticking has a leader that counts it as a member.
    */
-  tick(activeReplicas: Iterable<Replica<Waiter>>): void {
+  tick(activeReplicas: Iterable<Replica>): void {
     this.#lostReplicas.tick();
     for (const [group, replicaId] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replicaId);
     for (const localReplica of activeReplicas) {
@@ -248,7 +247,7 @@ export class ReplicaLifecycle<Waiter> {
    * entry that removes it. The members in its configuration may be gone too, so the nodes in the shard map are asked as
    * well.
    */
-  #checkMembership(shard: LocalShard<Waiter>): void {
+  #checkMembership(shard: LocalShard): void {
     const { localReplica, members } = shard;
     const { raft, groupId: group } = localReplica;
     const now = this.#options.clock.now();
@@ -264,7 +263,7 @@ export class ReplicaLifecycle<Waiter> {
    * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
    * leader yet.
    */
-  #requestCreation(node: number, { localReplica, members }: LocalShard<Waiter>): void {
+  #requestCreation(node: number, { localReplica, members }: LocalShard): void {
     const { conf, index } = members;
     const { raft, groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
@@ -291,7 +290,7 @@ export class ReplicaLifecycle<Waiter> {
    * Resets the leader's progress for a newly created replica, so that the entries which it missed are resent at once.
    * They may contain another split, whose child should not have to wait for a heartbeat.
    */
-  #onPeerReplicaCreated(node: number, { localReplica }: LocalShard<Waiter>): void {
+  #onPeerReplicaCreated(node: number, { localReplica }: LocalShard): void {
     if (localReplica.raft.role !== 'leader') return;
     localReplica.onPeerLostLog(node);
     this.#options.schedule(localReplica);
@@ -300,7 +299,7 @@ export class ReplicaLifecycle<Waiter> {
   #onCreateRequest(
     from: number,
     message: ControlMessage & { type: 'createReplica' },
-    existing: LocalShard<Waiter> | undefined,
+    existing: LocalShard | undefined,
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
     if (nodeOf(replicaId) !== this.#options.nodeId || group === this.#options.metaGroupId || this.#deleting.has(group))
@@ -339,12 +338,7 @@ export class ReplicaLifecycle<Waiter> {
     for (const group of this.#deleting) yield [group, NO_KEY];
   }
 
-  #createReplica(
-    recovery: GroupRecovery,
-    conf: GroupConf,
-    index: number,
-    start: Uint8Array = NO_KEY,
-  ): Replica<Waiter> | null {
+  #createReplica(recovery: GroupRecovery, conf: GroupConf, index: number, start: Uint8Array = NO_KEY): Replica | null {
     const { nodeId: node, build, storage, logger } = this.#options;
     const { group } = recovery;
     const replicaId = replicaOnNode(conf, node);
@@ -355,7 +349,7 @@ export class ReplicaLifecycle<Waiter> {
       return null;
     }
     const members = new ShardMembers(replicaId, build, conf, index);
-    const localReplica = new Replica<Waiter>(this.#options, {
+    const localReplica = new Replica(this.#options, {
       groupId: group,
       recovery,
       membership: members,
@@ -373,14 +367,14 @@ export class ReplicaLifecycle<Waiter> {
     return localReplica;
   }
 
-  #stopAndDelete({ localReplica, members }: LocalShard<Waiter>): void {
+  #stopAndDelete({ localReplica, members }: LocalShard): void {
     const { groupId: group } = localReplica;
     this.#options.logger.info('removing a shard replica', { node: this.#options.nodeId, group });
     this.#stopReplica(localReplica);
     this.#deleteReplica(group, members.id);
   }
 
-  #stopReplica(localReplica: Replica<Waiter>): void {
+  #stopReplica(localReplica: Replica): void {
     this.#shards.delete(localReplica.groupId);
     localReplica.stop();
     this.#options.onReplicaRemoved(localReplica);

@@ -27,12 +27,10 @@ function requestLatest(
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
  * remove a replica that has lost data. The sending node repeats each command until it has taken effect.
- *
- * The type parameter `Waiter` is only passed through to `Replica`.
  */
-export class PlacementCommandHandler<Waiter> {
+export class PlacementCommandHandler {
   readonly #metaGroupId: number;
-  readonly #findReplica: (groupId: number) => Replica<Waiter> | undefined;
+  readonly #findReplica: (groupId: number) => Replica | undefined;
   /** The tokens for `requestLatest`. The key is `group` for moving replicas, and `group/replica` for removing one. */
   readonly #latestRequests = new Map<string, object>();
   readonly #groupExists: (groupId: number) => boolean;
@@ -44,7 +42,7 @@ export class PlacementCommandHandler<Waiter> {
    */
   constructor(
     metaGroupId: number,
-    findReplica: (groupId: number) => Replica<Waiter> | undefined,
+    findReplica: (groupId: number) => Replica | undefined,
     groupExists: (groupId: number) => boolean,
     stateMachine: StateMachine,
   ) {
@@ -77,7 +75,7 @@ export class PlacementCommandHandler<Waiter> {
    * configuration than the current one (`confIndex` is its log index), so that a delayed command cannot undo a later
    * change.
    */
-  #moveReplicas(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
+  #moveReplicas(replica: Replica, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;
     requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.groupId}`);
     return true;
@@ -91,7 +89,7 @@ export class PlacementCommandHandler<Waiter> {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(groupId)?.end ?? new Uint8Array(0));
   }
 
-  #removeLostReplica(replica: Replica<Waiter>, replicaId: ReplicaId): void {
+  #removeLostReplica(replica: Replica, replicaId: ReplicaId): void {
     if (replica.groupId === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
     requestLatest(
       replica.changes,

@@ -3,7 +3,7 @@
 // These are *control messages*, which nodes exchange outside the Raft protocol.
 //
 // `raft.leader` and the members of a configuration are replica ids, which `nodeOf` maps to node ids. A leader of 0
-// means that none is known. The type parameter `Waiter` is only passed through to `Replica`.
+// means that none is known.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -62,18 +62,18 @@ interface QuiesceRequest {
 //          only when its periodic `quiesce` request (`RECONFIRM_INTERVAL_MS`) fails to arrive.
 // Tested:  test/kv/quiescence.test.ts
 /** Decides which replicas are active and tick, and which are quiescent. */
-export class Quiescence<Waiter> {
-  readonly activeReplicas = new Set<Replica<Waiter>>();
+export class Quiescence {
+  readonly activeReplicas = new Set<Replica>();
   readonly #options: QuiescenceOptions;
-  readonly #idlePeriods = new Map<Replica<Waiter>, IdlePeriod>();
-  readonly #quiesceRequests = new Map<Replica<Waiter>, QuiesceRequest>();
+  readonly #idlePeriods = new Map<Replica, IdlePeriod>();
+  readonly #quiesceRequests = new Map<Replica, QuiesceRequest>();
   /** For each quiescent replica, the time at which it last agreed to quiesce, oldest first. */
-  readonly #quiescentSince = new Map<Replica<Waiter>, number>();
+  readonly #quiescentSince = new Map<Replica, number>();
   /**
    * For each peer, the quiescent replicas that depend on it: followers whose leader is on that peer, and leaders with a
    * follower on it.
    */
-  readonly #quiescentByPeer = new Map<number, Set<Replica<Waiter>>>();
+  readonly #quiescentByPeer = new Map<number, Set<Replica>>();
   /** For each peer, the time at which traffic last arrived from it. */
   readonly #lastSeenAt = new Map<number, number>();
   #lastLivenessCheckAt = 0;
@@ -90,7 +90,7 @@ export class Quiescence<Waiter> {
    * Unquiesces a replica if the message needs work. Heartbeats and their replies do not, because they may have been in
    * flight when the group quiesced.
    */
-  onMessage(replica: Replica<Waiter>, { type }: Message): void {
+  onMessage(replica: Replica, { type }: Message): void {
     const { raft, groupId: group } = replica;
     const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
@@ -105,7 +105,7 @@ export class Quiescence<Waiter> {
    * Called when a replica has something to do, such as a client request. Only a leader is unquiesced, because a
    * follower can do its work without ticking.
    */
-  onWork(replica: Replica<Waiter>): void {
+  onWork(replica: Replica): void {
     if (this.#quiescentSince.has(replica) && replica.raft.role === 'leader') this.unquiesce(replica);
   }
 
@@ -113,13 +113,13 @@ export class Quiescence<Waiter> {
    * Called after the event loop has processed a replica. Unquiesces the replica if it now has no leader, has an
    * unhealthy disk, or is a leader that is no longer idle.
    */
-  afterTurn(replica: Replica<Waiter>): void {
+  afterTurn(replica: Replica): void {
     const { role, leader } = replica.raft;
     const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
     if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
   }
 
-  unquiesce(replica: Replica<Waiter>): void {
+  unquiesce(replica: Replica): void {
     this.#idlePeriods.delete(replica);
     this.#quiesceRequests.delete(replica);
     if (this.#quiescentSince.delete(replica))
@@ -127,7 +127,7 @@ export class Quiescence<Waiter> {
     this.activeReplicas.add(replica);
   }
 
-  remove(replica: Replica<Waiter>): void {
+  remove(replica: Replica): void {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);
   }
@@ -147,7 +147,7 @@ export class Quiescence<Waiter> {
    * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
    * @param mayQuiesce - Returns false for the cluster's metadata group, which always stays active.
    */
-  tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
+  tick(now: number, mayQuiesce: (replica: Replica) => boolean): void {
     for (const replica of this.activeReplicas) {
       const { lastIndex: index } = replica.raft;
       const idle = this.#idlePeriods.get(replica);
@@ -176,7 +176,7 @@ export class Quiescence<Waiter> {
     }
   }
 
-  onControlMessage(from: number, message: QuiesceMessage, replica: Replica<Waiter>): void {
+  onControlMessage(from: number, message: QuiesceMessage, replica: Replica): void {
     if (message.type === 'unquiesce') {
       this.onWork(replica);
       return;
@@ -200,7 +200,7 @@ export class Quiescence<Waiter> {
     if (request.pendingNodes.size === 0) this.#quiesce(replica);
   }
 
-  #requestQuiesce(replica: Replica<Waiter>, now: number): void {
+  #requestQuiesce(replica: Replica, now: number): void {
     const { raft, groupId: group, conf } = replica;
     const { term, lastIndex: index } = raft;
     // restart the idle period, so that `tick` asks again if a follower does not reply
@@ -217,7 +217,7 @@ export class Quiescence<Waiter> {
   }
 
   /** Makes a replica quiescent. It may already be, so `unquiesce` is called first to clear its bookkeeping. */
-  #quiesce(replica: Replica<Waiter>): void {
+  #quiesce(replica: Replica): void {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);
     this.#quiescentSince.set(replica, this.#options.clock.now());

@@ -1,0 +1,140 @@
+// The interface between one replica and the service above it. A *turn* is one event-loop iteration in which the node
+// processes all replicas that have work. A *batch* is the commands of one request, and a *record* an encoded log entry.
+import type { EraftError } from '../base/errors.js';
+import type { FeatureLevel } from '../base/feature-level.js';
+import type { GroupConf } from '../proto/group-conf.js';
+import type { Configuration } from '../raft/configuration.js';
+import type { Health, ReplicaId } from '../raft/messages.js';
+import type { ProgressStatus } from '../raft/progress.js';
+import type { Role } from '../raft/ready.js';
+import type { PendingRecord } from './log/proposals.js';
+import type { MembershipChanges } from './membership/changes.js';
+
+/** What the service can ask of one Raft group's replica on this node. */
+export interface ReplicaHandle {
+  readonly groupId: number;
+  readonly replicaId: ReplicaId;
+  readonly role: Role;
+  readonly term: number;
+  /** The leader of the current term, or zero if it is unknown. */
+  readonly leader: ReplicaId;
+  /** The target of the leadership transfer in progress, or zero. */
+  readonly transferee: ReplicaId;
+  readonly commitIndex: number;
+  readonly lastIndex: number;
+  readonly appliedIndex: number;
+  /** The highest index that may be applied. */
+  readonly applyTarget: number;
+  /** True if `applyNow` would pass more entries to the state machine. */
+  readonly hasEntriesToApply: boolean;
+  readonly isInstallingSnapshot: boolean;
+  /** The voters and learners at the end of the log, committed or not. */
+  readonly latestConf: Configuration;
+  /** The voters with full disks, if they prevent this leader from committing. */
+  readonly blockingFullDisks: readonly ReplicaId[];
+  /** True if the replica was removed from this node, or the node has stopped. */
+  readonly isStopped: boolean;
+  /**
+   * True if this replica is the leader and has applied its no-op entry, and thus everything committed in earlier terms.
+   */
+  readonly isEstablishedLeader: boolean;
+  /** True if the disk is full or stalled. */
+  readonly isDiskUnhealthy: boolean;
+  /**
+   * True if a consistency check has found that this replica's data differs from that of a quorum. The replica still
+   * votes and replicates, because its log is intact, but nothing from its state machine may leave the node.
+   */
+  readonly isDiverged: boolean;
+  /** The error for a request that only this replica's data could serve, while `isDiverged` is true. */
+  divergedError(): EraftError;
+  /** The revision (sequence number) of the last command in the log, committed or not. */
+  readonly lastRevision: number;
+  /** The clock that is stored in the log and decides expiry. See `LogClock`. */
+  readonly logTime: { readonly last: number; readonly now: number };
+  /** The latest committed configuration. */
+  readonly conf: GroupConf;
+  /** The log index of the latest committed configuration. */
+  readonly confIndex: number;
+  /** The feature level (version of replicated behaviour) at the end of the log, committed or not. */
+  readonly level: FeatureLevel;
+  termAt(index: number): number;
+  /** Returns a copy of the rarely needed parts of the state. */
+  status(): ReplicaStatus;
+
+  // ---- Writes and reads
+
+  /**
+   * Copies the validated batch `bytes[start, end)` into the next log entry, and schedules the replica.
+   * `ReplicaListener.onProposed` or `onNotProposed` reports the outcome.
+   */
+  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void;
+  /** Discards the batches that still wait for a log entry, and returns their number. They are never reported. */
+  abandonBatches(): number;
+  /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */
+  raiseRevision(revision: number): void;
+  /**
+   * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
+   * once), or when this replica loses or transfers leadership.
+   */
+  pauseProposing(): () => void;
+  readonly isProposingPaused: boolean;
+  /**
+   * Starts a ReadIndex round, which ends with `ReplicaListener.onReadIndex` or `onReadAborted`. Returns false if none
+   * can start now. The caller must schedule the replica.
+   */
+  readIndex(context: number): boolean;
+  /**
+   * Applies the committed entries in the current turn, because a request waits for them. Normally the write to RocksDB
+   * is deferred, to batch entries.
+   */
+  applyNow(): void;
+  /** Requests a turn for this replica. */
+  schedule(): void;
+
+  // ---- For the leader
+
+  /** The queue of requested membership changes. */
+  readonly changes: MembershipChanges;
+  /** Starts a leadership transfer, by default to the best follower. Returns false if it cannot take over now. */
+  transferLeadership(transferee?: ReplicaId): boolean;
+  followerProgress(): readonly ProgressStatus[];
+  healthOf(member: ReplicaId): Health;
+  isCaughtUp(member: ReplicaId): boolean;
+}
+
+export interface ReplicaStatus {
+  readonly health: Health;
+  readonly firstIndex: number;
+  readonly durableIndex: number;
+  /** The leader's commit index, as far as this replica knows it. */
+  readonly leaderCommit: number;
+  /** The target of this replica's latest leadership transfer, or zero. */
+  readonly lastTransferee: ReplicaId;
+  /** True if this replica handed over its leadership in the previous term. */
+  readonly transferredLastTerm: boolean;
+  /** The age of the oldest WAL write that is not durable yet. */
+  readonly pendingWriteMs: number;
+}
+
+/**
+ * Callbacks from a replica to the service that uses it. They must not throw. Batches are reported in the order of
+ * `ReplicaHandle.proposeBatch`: each `record` stands for the oldest `record.batchCount` batches not reported yet.
+ */
+export interface ReplicaListener {
+  /**
+   * The command batches in `record` are now log entry (index, term). The entry is not committed yet, and may commit
+   * under this leader or a later one.
+   */
+  onProposed(index: number, term: number, record: PendingRecord): void;
+  /** The batches in `record` were rejected and will never be in any log. */
+  onNotProposed(record: PendingRecord, reason: 'not-leader' | 'uncommitted-limit'): void;
+  /** The linearizable read with the id `context` may be served once `index` is applied. */
+  onReadIndex(context: number, index: number): void;
+  onReadAborted(context: number): void;
+  /** Returns whether a client waits for the results of the entries in (from, to]. */
+  wantsResults(from: number, to: number): boolean;
+  /** Called in each turn of the replica, after committed entries were passed to the state machine. */
+  onApplied(): void;
+  /** Called when `ReplicaHandle.isDiverged` has become true. */
+  onDiverged(): void;
+}
