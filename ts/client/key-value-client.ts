@@ -13,14 +13,17 @@ import { PendingCalls } from './call.js';
 import { Channel } from './channel.js';
 import type { ClientTransport, TransportLimits } from './client-transport.js';
 import { createCodec } from './codec.js';
+import { InflightLimiter } from './flow-control.js';
 import type { CallOptions, Encoding } from './key-value.js';
 import type { PipelineDeps } from './pipeline-deps.js';
 import { CachedReads, type ReadCached } from './reads/cached-reads.js';
 import { ReadRouter } from './reads/router.js';
-import { ClientShardMap } from './shard-map.js';
+import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
 import { Turn } from './turn.js';
 import { closedError, TypedHandle, type TypedHandleDeps } from './typed-handle.js';
+import { WriteBacklog } from './writes/batch-queue.js';
+import { WritePipeline, type WritePipelineOwner } from './writes/pipeline.js';
 import { WriteRouter } from './writes/router.js';
 
 export interface KeyValueClientOptions {
@@ -186,7 +189,23 @@ class ClientCore implements TypedHandleDeps, AdminDeps {
     const queueCommandsMax = options.queueCommandsMax ?? CALL_DEFAULTS.queueCommandsMax;
     const queueBytesMax = options.queueBytesMax ?? CALL_DEFAULTS.queueBytesMax;
     this.shardMap = new ClientShardMap(deps);
-    this.writes = new WriteRouter(deps, this.shardMap, { queueCommandsMax, queueBytesMax });
+    const { shardMap, secretRandom } = this;
+    const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
+    const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
+    const inflight = new InflightLimiter(framesMax, /* hasSeveralGroups */ () => shardMap.onlyShard === undefined);
+    const createPipeline = (owner: WritePipelineOwner, shard: Shard): WritePipeline =>
+      new WritePipeline(owner, shard, {
+        channel,
+        pending,
+        turn,
+        backlog,
+        inflight,
+        clock,
+        random,
+        secretRandom,
+        timeoutMs,
+      });
+    this.writes = new WriteRouter({ channel, pending, turn, shardMap, backlog, inflight, createPipeline });
     this.singleRequests = new SingleRequests(deps);
     this.reads = new ReadRouter(deps, this.shardMap, this.singleRequests, {
       queueKeysMax: queueCommandsMax,

@@ -2,10 +2,12 @@
 // the transport is down. Each write pipeline (pipeline.ts), which sends to one Raft group, has one queue. Each API call
 // is encoded as one or more commands, and is *pending* until its promise is settled. *Sealing* a batch builds its
 // *frame*, the message that is sent: the fixed-size headers of all commands, followed by their keys and values (the
-// *data*).
-import type { EraftError, Outcome } from '../../base/errors.js';
+// *data*). A plain write is one command. A transaction is a `transact` command followed by its sub-commands.
+import { EraftError, type Outcome } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
 import {
   allocateWriteFrame,
+  COMMAND,
   COMMAND_HEADER_BYTES,
   CommandBuffer,
   type DecodedCommand,
@@ -16,6 +18,9 @@ import {
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
+import type { Channel } from '../channel.js';
+import type { Command } from '../options.js';
+import { batchTooLarge, keyEmpty, keyTooLarge, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
 /**
@@ -171,37 +176,53 @@ export class QueuedBatch implements WriteLocation {
   }
 }
 
-/**
- * The count and size of the unsent writes of all groups, and a pool of encoding buffers. The write router (router.ts)
- * checks these totals against its limits before it accepts a write.
- */
+/** The count and size of the unsent writes of all groups, their limits, and a pool of encoding buffers. */
 export class WriteBacklog {
-  calls = 0;
+  #calls = 0;
   /** The encoded size of the writes. */
-  bytes = 0;
+  #bytes = 0;
   readonly scratchPool = new BufferPool(() => new CommandBuffer());
+  readonly #callsMax: number;
+  readonly #bytesMax: number;
+
+  constructor(callsMax: number, bytesMax: number) {
+    this.#callsMax = callsMax;
+    this.#bytesMax = bytesMax;
+  }
+
+  get isHalfFull(): boolean {
+    return 2 * this.#calls >= this.#callsMax || 2 * this.#bytes >= this.#bytesMax;
+  }
+
+  assertNotFull(): void {
+    if (this.#calls < this.#callsMax && this.#bytes < this.#bytesMax) return;
+    const message = `the client's write queue is full with ${this.#calls} writes and ${this.#bytes} bytes (see queueCommandsMax and queueBytesMax). Retry later`;
+    throw new EraftError('ERAFT_OVERLOADED', message, { bytes: this.#bytes, bytesMax: this.#bytesMax });
+  }
 
   add(call: WriteCall): void {
-    this.calls++;
-    this.bytes += encodedBytes(call);
+    this.#calls++;
+    this.#bytes += encodedBytes(call);
   }
 
   remove(call: WriteCall): void {
-    this.calls--;
-    this.bytes -= encodedBytes(call);
+    this.#calls--;
+    this.#bytes -= encodedBytes(call);
   }
 }
 
 /** A FIFO queue of unsent batches. New calls are added to the last batch. */
 export class WriteQueue {
   readonly #batches: QueuedBatch[] = [];
+  readonly #channel: Channel;
   readonly #backlog: WriteBacklog;
   #nextQueuePosition = 0;
   #pendingCallCount = 0;
   /** Returns the most recent error that prevented sending. */
   readonly lastError: () => EraftError | undefined;
 
-  constructor(backlog: WriteBacklog, lastError: () => EraftError | undefined) {
+  constructor(channel: Channel, backlog: WriteBacklog, lastError: () => EraftError | undefined) {
+    this.#channel = channel;
     this.#backlog = backlog;
     this.lastError = lastError;
   }
@@ -210,21 +231,91 @@ export class WriteQueue {
     return this.#batches;
   }
 
+  /**
+   * Encodes a write into the queue's current batch, or into a new one if it does not fit. If this throws an EraftError,
+   * the write was not queued.
+   */
+  enqueue(call: WriteCall, commands: readonly Command[]): void {
+    if (commands.length > this.#batchCommandsMax())
+      throw batchTooLarge(commands.length, this.#batchCommandsMax(), 'commands');
+    const batch = this.#currentBatch();
+    if (this.#tryEncode(batch, call, commands)) {
+      this.#addCall(batch, call);
+      return;
+    }
+    // Even though it failed, `#tryEncode` has stored the encoded size in `call`. If that size is within the limit, the
+    // second `#tryEncode` below cannot fail.
+    if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
+      throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
+    const newBatch = this.#startBatch();
+    this.#tryEncode(newBatch, call, commands);
+    this.#addCall(newBatch, call);
+  }
+
+  #batchCommandsMax(): number {
+    return Math.min(LIMITS.batchCommandsMax, this.#channel.limits.batchCommandsMax);
+  }
+
+  /**
+   * Appends the commands to a batch, and stores their position and size in `call`. Returns false, and leaves the batch
+   * unchanged, if they do not fit.
+   */
+  #tryEncode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
+    const { scratch } = batch;
+    // A sealed batch has already been encoded for sending, and has no `scratch` buffer.
+    if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
+    const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
+    if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
+    call.firstHeader = scratch.headerCount;
+    call.dataOffset = scratch.dataBytes;
+    try {
+      for (const command of commands) this.#encodeOne(scratch, command);
+    } catch (error) {
+      scratch.rollBack(call.firstHeader, call.dataOffset);
+      throw error;
+    }
+    call.headerCount = scratch.headerCount - call.firstHeader;
+    call.dataBytes = scratch.dataBytes - call.dataOffset;
+    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headerCount <= this.#batchCommandsMax();
+    if (!fits) scratch.rollBack(call.firstHeader, call.dataOffset);
+    else if (isDeleteRange) batch.deleteRangeCount++;
+    return fits;
+  }
+
+  #encodeOne(scratch: CommandBuffer, command: Command): void {
+    const { keyBytesMax, valueBytesMax } = this.#channel.limits;
+    const { kind, key, value } = command;
+    // A deleteRange carries its end key in `value`, and a Redis command carries its arguments there.
+    const valueLimit =
+      kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
+    // Reject oversized input before copying it. A string's UTF-8 size can exceed its length, so the sizes are checked
+    // again after encoding.
+    if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
+    if (value.length > valueLimit) throw valueTooLarge(value.length, valueLimit);
+    // `parts` is the number of sub-commands that follow, and `number` is the numeric argument, such as a TTL.
+    scratch.add(kind, command.flags, command.parts, key, value, command.number);
+    const keyBytes = scratch.lastKeyBytes();
+    const valueBytes = scratch.lastValueBytes();
+    if (keyBytes > keyBytesMax) throw keyTooLarge(keyBytes, keyBytesMax);
+    if (valueBytes > valueLimit) throw valueTooLarge(valueBytes, valueLimit);
+    if (keyBytes === 0 && kind !== COMMAND.deleteRange && kind !== COMMAND.transact) throw keyEmpty();
+  }
+
   /** Returns the batch that accepts new calls, and starts one if necessary. */
-  currentBatch(): QueuedBatch {
+  #currentBatch(): QueuedBatch {
     const last = this.#batches.at(-1);
-    return last?.scratch === undefined ? this.startBatch() : last;
+    return last?.scratch === undefined ? this.#startBatch() : last;
   }
 
   /** Starts a new batch, which receives all following calls. */
-  startBatch(): QueuedBatch {
+  #startBatch(): QueuedBatch {
     const batch = new QueuedBatch(this, this.#nextQueuePosition++, this.#backlog.scratchPool.acquire());
     this.#batches.push(batch);
     return batch;
   }
 
   /** Registers a call whose commands were encoded into `batch`. */
-  addCall(batch: QueuedBatch, call: WriteCall): void {
+  #addCall(batch: QueuedBatch, call: WriteCall): void {
     batch.calls.push(call);
     this.#countCall(batch, call);
   }
@@ -305,6 +396,6 @@ function encodedBytes(call: WriteCall): number {
 }
 
 /** Returns the size of a batch that contains only this call. */
-export function singleCallBatchBytes(call: WriteCall): number {
+function singleCallBatchBytes(call: WriteCall): number {
   return EMPTY_BATCH_BYTES + encodedBytes(call);
 }

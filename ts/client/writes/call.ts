@@ -1,10 +1,10 @@
-// The state of one write call, and the decoders that turn a command's result into the call's return value.
+// The state of one write call, and how the results of a batch become the return values of its calls.
 //
 // An *entry* here is a key with its value and revision, not a Raft log entry. `ResultReader` is a cursor over the
 // results of a batch. The result of a failed transaction is followed by one more result for each failed condition.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
-import { Call } from '../call.js';
+import { Call, type PendingCalls } from '../call.js';
 import type { Codec } from '../codec.js';
 import type { Entry, TransactionResult, WriteResult } from '../key-value.js';
 import type { RangeDeletion } from './range-deletion.js';
@@ -117,13 +117,13 @@ export class WriteCall extends Call {
 }
 
 /** Skips the failed conditions that follow the current result, if there are any. */
-export function skipFailedConditions(result: ResultReader): void {
+function skipFailedConditions(result: ResultReader): void {
   if (result.commandStatus !== COMMAND_STATUS.conditionFailed) return;
   for (let remaining = result.conditionCount; remaining > 0; remaining--) result.next();
 }
 
 /** A transaction's conditions failed, and their current entries did not fit in the response. Nothing was changed. */
-export class EntriesOmittedError extends Error {}
+class EntriesOmittedError extends Error {}
 
 export function assertCommandOk(result: ResultReader, operation: string): void {
   const status = result.commandStatus;
@@ -265,3 +265,114 @@ export const TRANSACT_DECODER: ResultDecoder = {
     return { ok: false, failed };
   },
 };
+
+/**
+ * Settles the calls of an applied batch. They have consecutive revisions.
+ *
+ * @returns The calls that must be submitted again, of which there are two kinds. One is a range deletion that has more
+ *   keys to delete. The other is a failed transaction whose response had no room for the current values of the keys
+ *   that it compared. It changed nothing, so it is safe to repeat in a batch of its own.
+ */
+export function settleApplied(calls: readonly WriteCall[], result: ResultReader, pending: PendingCalls): WriteCall[] {
+  const toResubmit: WriteCall[] = [];
+  for (let i = 0; i < calls.length; i++) {
+    const call = calls[i];
+    if (call === undefined) break;
+    const revision = result.firstRevision + i;
+    if (!result.hasResults) {
+      settleWithoutResult(call, revision, pending);
+      continue;
+    }
+    result.next();
+    // A failed transaction's result is followed by one result per failed condition, which the cursor must pass even if
+    // the caller has stopped waiting.
+    if (call.isSettled) skipFailedConditions(result);
+    else if (!settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
+  }
+  return toResubmit;
+}
+
+/**
+ * Settles a call when the response carries only the first revision and no per-call results. This is expected only for
+ * writes that return just their revision.
+ */
+function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
+  if (call.decoder.returnsOnlyRevision) {
+    if (pending.settle(call)) call.resolve({ revision });
+  } else {
+    pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
+  }
+}
+
+/** Settles one call with its result. Returns false if the call must be submitted again instead. */
+function settleOne(
+  call: WriteCall,
+  result: ResultReader,
+  revision: number,
+  isOnlyCall: boolean,
+  pending: PendingCalls,
+): boolean {
+  let value: unknown;
+  try {
+    value = call.decoder.decode(call, result, revision);
+  } catch (error) {
+    // A failed transaction's values did not fit in the response. They may fit if it is sent alone.
+    if (error instanceof EntriesOmittedError && !isOnlyCall) return false;
+    pending.reject(call, toCallError(error, revision));
+    return true;
+  }
+  // `deletion` is the progress of a `deleteRange` call, and is undefined for other calls.
+  if (call.decoder.deletion?.isComplete === false) return false;
+  if (pending.settle(call)) call.resolve(value);
+  return true;
+}
+
+function toCallError(error: unknown, revision: number): unknown {
+  if (error instanceof EntriesOmittedError)
+    return new EraftError(
+      'ERAFT_FRAME_TOO_LARGE',
+      'conditions failed and nothing was changed, but their entries are too large for one response. Use fewer conditions on large values',
+    );
+  // A TypeError means that the key's previous value, which the call asked for, is not valid UTF-8. Passing it on would
+  // wrongly suggest that the write was not applied.
+  if (error instanceof TypeError) return appliedWithoutResult(revision, error.message, error);
+  return error;
+}
+
+/**
+ * Settles a retried batch that had already been applied, and whose results the cluster no longer stores. Writes that
+ * return only a revision still succeed, because it can be derived from the batch's first revision.
+ */
+export function settleWithoutStoredResults(
+  calls: readonly WriteCall[],
+  result: ResultReader,
+  pending: PendingCalls,
+): void {
+  for (let i = 0; i < calls.length; i++) {
+    const call = calls[i];
+    if (call === undefined || call.isSettled) continue;
+    // Zero means that the revision is no longer known either.
+    const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
+    if (call.decoder.returnsOnlyRevision && revision > 0) {
+      if (pending.settle(call)) call.resolve({ revision });
+    } else {
+      pending.reject(
+        call,
+        appliedWithoutResult(revision, 'the first response was lost and its result is no longer stored'),
+      );
+    }
+  }
+}
+
+/**
+ * Handles the response to a batch that was refused because a cross-shard transaction has locked some of its keys. The
+ * response has one result per call, whose status is `ok` unless the call's keys are locked. Sets `isBlocked` on the
+ * calls with locked keys, so that they are retried apart from the others. Returns true if it was newly set on any call.
+ */
+export function markBlockedCalls(calls: readonly WriteCall[], result: ResultReader): boolean {
+  const newlyBlocked = calls.filter(
+    (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isBlocked,
+  );
+  for (const call of newlyBlocked) call.isBlocked = true;
+  return newlyBlocked.length > 0;
+}

@@ -21,18 +21,21 @@
 // Liveness: a batch in doubt is resent until it gets a response, even after its callers have received `unknown`,
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
+
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { stampSession } from '../../proto/command-batch.js';
+import { encodeRegisterFrame, generateSessionSecret, stampSession } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
-import { isNodeFailure } from '../channel.js';
-import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
+import type { PendingCalls } from '../call.js';
+import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
+import { GroupInflight, type InflightLimiter, SendWindow, StallDetector } from '../flow-control.js';
 import type { Command } from '../options.js';
-import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
+import type { Turn } from '../turn.js';
 import {
   earliestUnfinishedOrder,
   type QueuedBatch,
@@ -40,19 +43,30 @@ import {
   type WriteBacklog,
   WriteQueue,
 } from './batch-queue.js';
-import type { WriteCall } from './call.js';
-import { WriteEncoder } from './encoder.js';
-import { registerSession } from './registration.js';
-import { SendWindow } from './send-window.js';
+import { markBlockedCalls, settleApplied, settleWithoutStoredResults, type WriteCall } from './call.js';
 import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBatch } from './session.js';
-import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './settle.js';
 
-/** The pipeline's interface to the router, which assigns each write to the pipeline of its shard. */
-export interface WritePipelineOwner {
+const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
+
+interface WritePipelineOptions {
+  readonly channel: Channel;
+  readonly pending: PendingCalls;
+  readonly turn: Turn;
   /** The size of the unsent writes of all groups. */
   readonly backlog: WriteBacklog;
   /** The limit on frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
+  /** The clock and the jitter for retry delays. */
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The random source for session secrets. If undefined, the operating system's secure generator is used. */
+  readonly secretRandom: Random | undefined;
+  /** The timeout of a request for which no caller is waiting. */
+  readonly timeoutMs: number;
+}
+
+/** The pipeline's interface to the router, which assigns each write to the pipeline of its shard. */
+export interface WritePipelineOwner {
   /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void;
   /**
@@ -60,9 +74,9 @@ export interface WritePipelineOwner {
    * wait for earlier writes. None of them was or will be applied.
    *
    * @param blockingGroup - If the blocked batch is itself a cross-shard transaction, the other shard in which it could
-   *   not lock its keys. Otherwise 0.
+   *   not lock its keys.
    */
-  onBlocked(blockingGroup: number, writes: readonly UnbatchedWrite[]): void;
+  onBlocked(writes: readonly UnbatchedWrite[], blockingGroup?: number): void;
   /**
    * Asks the router to stop sending new writes to a pipeline. Called if a batch is in doubt and also blocked by a
    * transaction lock, possibly for a long time.
@@ -77,18 +91,21 @@ export interface WritePipelineOwner {
 export class WritePipeline implements BatchOwner {
   /** The shard's key range and group, as the router knew them when it routed calls to this pipeline. */
   shard: Shard;
-  readonly stallDetector = new StallDetector();
+  readonly #stallDetector = new StallDetector();
   /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
   isDetached = false;
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #turn: Turn;
+  readonly #secretRandom: Random | undefined;
+  readonly #timeoutMs: number;
   readonly #owner: WritePipelineOwner;
   readonly #queue: WriteQueue;
-  readonly #encoder: WriteEncoder;
   readonly #backoff: Backoff;
   /** Congestion control: adapts the limit on this group's bytes in flight to the response times. */
   readonly #sendWindow = new SendWindow();
   /**
-   * This group's share of `owner.inflight`. It counts every copy in flight, even of a batch that has left its session.
+   * This group's share of the in-flight limit. It counts every copy in flight, even of a batch that has left its session.
    */
   readonly #groupInflight: GroupInflight;
   readonly #sessions = new WriteSessions();
@@ -100,14 +117,17 @@ export class WritePipeline implements BatchOwner {
   #mayOvertake = false;
   #lastError: EraftError | undefined;
 
-  constructor(deps: PipelineDeps, owner: WritePipelineOwner, shard: Shard) {
+  constructor(owner: WritePipelineOwner, shard: Shard, options: WritePipelineOptions) {
     this.shard = shard;
-    this.#deps = deps;
+    this.#channel = options.channel;
+    this.#pending = options.pending;
+    this.#turn = options.turn;
+    this.#secretRandom = options.secretRandom;
+    this.#timeoutMs = options.timeoutMs;
     this.#owner = owner;
-    this.#queue = new WriteQueue(owner.backlog, () => this.lastError);
-    this.#encoder = new WriteEncoder(deps.channel, this.#queue);
-    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 1_000 });
-    this.#groupInflight = new GroupInflight(owner.inflight);
+    this.#queue = new WriteQueue(options.channel, options.backlog, () => this.lastError);
+    this.#backoff = new Backoff(options.clock, options.random, { initialMs: 10, maxMs: 1_000 });
+    this.#groupInflight = new GroupInflight(options.inflight);
   }
 
   get group(): number {
@@ -134,12 +154,21 @@ export class WritePipeline implements BatchOwner {
 
   /** The most recent error that prevented sending. */
   get lastError(): EraftError | undefined {
-    return this.#deps.channel.isUp ? this.#lastError : (this.#deps.channel.lastDownReason ?? this.#lastError);
+    return this.#channel.isUp ? this.#lastError : (this.#channel.lastDownReason ?? this.#lastError);
+  }
+
+  get isStalled(): boolean {
+    return this.#stallDetector.isStalled(this.#turn.now());
+  }
+
+  /** Throws ERAFT_OVERLOADED if the shard has stopped responding and the client's queue is half full. */
+  admit(isQueueHalfFull: boolean): void {
+    this.#stallDetector.admit(this, this.#turn.now(), isQueueHalfFull);
   }
 
   /** Adds a write to the queue. If this throws, the write was not added. */
   enqueue(call: WriteCall, commands: readonly Command[]): void {
-    this.#encoder.enqueue(call, commands);
+    this.#queue.enqueue(call, commands);
   }
 
   /**
@@ -147,14 +176,13 @@ export class WritePipeline implements BatchOwner {
    * and after a backoff.
    */
   flush(): void {
-    const { channel } = this.#deps;
-    if (!channel.isUp || this.#backoff.isWaiting) return;
+    if (!this.#channel.isUp || this.#backoff.isWaiting) return;
     for (const session of this.#sessions.retired) this.#resend(session);
     if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
     const mustWaitForRetired = this.#sessions.hasRetiredWaiters;
     if (mustWaitForRetired) this.#mayOvertake = true;
     else if (this.#mayOvertake) this.#rerouteQueued();
-    while (!this.#queue.isEmpty && this.#hasCapacity() && channel.isUp && !this.#backoff.isWaiting) {
+    while (!this.#queue.isEmpty && this.#hasCapacity() && this.#channel.isUp && !this.#backoff.isWaiting) {
       if (this.#sessions.current === undefined) {
         this.#register();
         return;
@@ -180,8 +208,7 @@ export class WritePipeline implements BatchOwner {
    */
   #rerouteQueued(): void {
     this.#mayOvertake = false;
-    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty)
-      this.#owner.onBlocked(/* blockingGroup */ 0, this.#queue.drain());
+    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.onBlocked(this.#queue.drain());
   }
 
   #hasCapacity(): boolean {
@@ -199,25 +226,24 @@ export class WritePipeline implements BatchOwner {
   #resend(session: WriteSession): void {
     if (session.batches.every(({ isInFlight }) => isInFlight)) return;
     for (const batch of session.batchesToResend()) {
-      if (!this.#hasCapacity() || !this.#deps.channel.isUp) return;
+      if (!this.#hasCapacity() || !this.#channel.isUp) return;
       this.#send(batch);
     }
   }
 
   #send(batch: SessionBatch): void {
-    const { channel, turn } = this.#deps;
     batch.isInFlight = true;
     batch.followsGap = false;
-    batch.sentAt = turn.now();
+    batch.sentAt = this.#turn.now();
     this.#groupInflight.acquire(batch.frame.length);
     const { deadline } = batch;
     // The deadline is 0 if no caller is waiting any more.
-    const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
+    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - this.#turn.now();
     // `neighbor` is the group of the next shard in key order. A split changes it, so a node can reject a request that
     // was routed with a stale shard map. A batch in doubt (`maybeProposed`) sends 0 to disable that check, because only
     // the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
-    channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
+    this.#channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
   // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
@@ -238,8 +264,8 @@ export class WritePipeline implements BatchOwner {
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     batch.isInFlight = false;
     this.#releaseInflight(batch);
-    this.#deps.turn.scheduleEnd();
-    this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.#deps.turn.now());
+    this.#turn.scheduleEnd();
+    this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.#turn.now());
     if (batch.hasLeftSession) return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
     else if (result.status === BATCH_STATUS.wrongShard) this.#onStaleRoute(batch);
@@ -249,17 +275,18 @@ export class WritePipeline implements BatchOwner {
   }
 
   #onApplied(batch: SessionBatch, result: ResultReader): void {
-    this.stallDetector.recordProgress();
+    this.#stallDetector.recordProgress();
     this.#sessions.removeBatch(batch);
-    if (result.status === BATCH_STATUS.resultsDiscarded) settleWithoutStoredResults(batch, result, this.#deps.pending);
-    else for (const call of settleApplied(batch, result, this.#deps.pending)) this.#resubmit(batch, call);
+    if (result.status === BATCH_STATUS.resultsDiscarded)
+      settleWithoutStoredResults(batch.contents.calls, result, this.#pending);
+    else for (const call of settleApplied(batch.contents.calls, result, this.#pending)) this.#resubmit(batch, call);
     this.#onProgress();
   }
 
   #onProgress(): void {
     this.#lastError = undefined;
     this.#backoff.reset();
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   /**
@@ -301,7 +328,7 @@ export class WritePipeline implements BatchOwner {
     }
     this.#lastError = error;
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
-      this.#sendWindow.onCongestion(batch.sentAt, this.#deps.turn.now());
+      this.#sendWindow.onCongestion(batch.sentAt, this.#turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
@@ -316,7 +343,7 @@ export class WritePipeline implements BatchOwner {
     const isStuck = error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE';
     if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !batch.isAwaited) {
       this.#requeueFrom(batch);
-      this.#deps.turn.scheduleEnd();
+      this.#turn.scheduleEnd();
     }
   }
 
@@ -330,7 +357,7 @@ export class WritePipeline implements BatchOwner {
     batch.onRejected(new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction'));
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
-      if (markBlockedCalls(batch, result)) this.#onBlocked(batch, /* blockingGroup */ 0);
+      if (markBlockedCalls(batch.contents.calls, result)) this.#onBlocked(batch);
     } else if (!this.isDetached) this.#owner.detach(this, this.#sessions.batches.flatMap(writesInBatch));
   }
 
@@ -340,10 +367,10 @@ export class WritePipeline implements BatchOwner {
   }
 
   /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
-  #onBlocked(batch: SessionBatch, blockingGroup: number): void {
+  #onBlocked(batch: SessionBatch, blockingGroup?: number): void {
     this.#retire(batch.session);
     this.#retryLater(/* reason */ undefined);
-    this.#owner.onBlocked(blockingGroup, batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
+    this.#owner.onBlocked(batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : [], blockingGroup);
   }
 
   onBatchLost(batch: SessionBatch): void {
@@ -362,17 +389,16 @@ export class WritePipeline implements BatchOwner {
   #onSequenceGap(batch: SessionBatch): void {
     batch.followsGap = true;
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
-    else if (this.isDetached && batch.certainlyNotProposed)
-      this.#owner.onBlocked(/* blockingGroup */ 0, this.#takeWritesFrom(batch));
+    else if (this.isDetached && batch.certainlyNotProposed) this.#owner.onBlocked(this.#takeWritesFrom(batch));
     else if (batch.session.batches[0] === batch) this.#retryLater(/* reason */ undefined);
-    else this.#deps.turn.scheduleEnd();
+    else this.#turn.scheduleEnd();
   }
 
   /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
   #rejectBatch(batch: SessionBatch, error: EraftError): void {
-    for (const call of batch.contents.calls) this.#deps.pending.reject(call, error);
+    for (const call of batch.contents.calls) this.#pending.reject(call, error);
     this.#requeueFrom(batch);
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   /**
@@ -393,9 +419,9 @@ export class WritePipeline implements BatchOwner {
     for (const other of [...session.batches]) {
       if (other.isInFlight) continue; // Its own response will decide it.
       this.#sessions.removeBatch(other);
-      for (const call of other.contents.calls) this.#deps.pending.reject(call, expiredError);
+      for (const call of other.contents.calls) this.#pending.reject(call, expiredError);
     }
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   /**
@@ -421,7 +447,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   #retryLater(reason: EraftError | undefined): void {
-    if (reason !== undefined && isNodeFailure(reason)) this.#deps.channel.fail(reason);
+    if (reason !== undefined && isNodeFailure(reason)) this.#channel.fail(reason);
     this.#backoff.wait(() => this.flush());
   }
 
@@ -433,18 +459,54 @@ export class WritePipeline implements BatchOwner {
     // The registration counts as one frame in flight, with no bytes.
     this.#groupInflight.acquire(0);
     const { shard } = this;
-    registerSession(this.#deps, shard, (result) => {
-      this.#isRegistering = false;
-      this.#groupInflight.release(0);
-      if (result === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
-      else if (result instanceof WriteSession) {
-        this.#sessions.current = result;
-        this.#onProgress();
-      } else if (result !== 'lost') {
-        this.#lastError = result;
-        this.#retryLater(result);
-      }
-    });
+    // Every batch of the session carries this secret, so that no other client can use the session.
+    const secret = generateSessionSecret(this.#secretRandom);
+    const handler: ResponseHandler = {
+      responseKind: FRAME.writeReply,
+      onResponse: (body) => {
+        // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session id.
+        const { status, firstRevision } = new ResultReader(body);
+        if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
+        else if (status !== BATCH_STATUS.applied || firstRevision === 0)
+          throw malformed('registration response without a session id');
+        else this.#onRegistered(shard, new WriteSession(firstRevision, secret));
+      },
+      onRejected: (error) => {
+        if (error.code === 'ERAFT_WRONG_SHARD') this.#onRegistered(shard, 'wrong-shard');
+        else this.#onRegistered(shard, error.code === 'ERAFT_TIMEOUT' ? registrationTimeoutError(shard, error) : error);
+      },
+      onLost: () => this.#onRegistered(shard, 'lost'),
+    };
+    // Time out no later than the earliest pending call, so that the error of a waiting write can name the cause. But
+    // allow a minimum, or a nearly expired write would register a session and abandon it at once.
+    const requestTimeoutMs = Math.min(
+      this.#timeoutMs,
+      Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#pending.earliestDeadline - this.#turn.now()),
+    );
+    // `neighbor` is the next shard in key order, as the client knows it. If the node knows a different one, the shard has
+    // split, and the node rejects the request.
+    this.#channel.send(
+      encodeRegisterFrame(secret),
+      FRAME.write,
+      shard.group,
+      requestTimeoutMs,
+      handler,
+      shard.neighbor,
+    );
+  }
+
+  /** If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted. */
+  #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
+    this.#isRegistering = false;
+    this.#groupInflight.release(0);
+    if (result === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
+    else if (result instanceof WriteSession) {
+      this.#sessions.current = result;
+      this.#onProgress();
+    } else if (result !== 'lost') {
+      this.#lastError = result;
+      this.#retryLater(result);
+    }
   }
 
   // Transport events.
@@ -457,4 +519,13 @@ export class WritePipeline implements BatchOwner {
   onEnded(): void {
     this.#backoff.cancel();
   }
+}
+
+/**
+ * Converts a registration timeout into an error that reports the waiting writes as not applied, since they were never
+ * sent.
+ */
+function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftError {
+  const message = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
+  return new EraftError('ERAFT_UNAVAILABLE', message, { cause });
 }

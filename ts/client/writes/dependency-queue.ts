@@ -1,0 +1,362 @@
+// The one queue in which a write waits if sending it could overtake an earlier write. It records what a write can depend
+// on:
+//
+// - The keys of the waiting writes, and of the unfinished writes outside the plain pipelines (see router.ts). Keys with
+//   equal hashes are treated as one key, which only adds ordering.
+// - *Barriers*, which cover a key range: the old range of a shard that has split, until its pipeline has drained, and
+//   the range that an unfinished deleteRange may still delete.
+//
+// SAFETY: a waiting write is not overtaken, and a range deletion removes no write that was called after it.
+// Claim:   `holdBack` stops a write that may touch a key of an earlier waiting write, or of a deletion's unsent step.
+// Why:     a deletion's barrier covers the shards that it has yet to reach, and the current shard while that may need
+//          another step. If a write with one key waits for a barrier, later writes to that key wait for the same
+//          barrier. If it does not name its keys, all later writes to its shard wait. The keys of every other waiting
+//          write are recorded.
+// Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order.
+// Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import type { Channel } from '../channel.js';
+import type { Command } from '../options.js';
+import { contains, EMPTY_RANGE, overlaps, type Range } from '../range.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
+import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
+import type { WriteCall, WriteLocation } from './call.js';
+import type { WritePipeline } from './pipeline.js';
+
+/** A write's keys are compared with at most this many deletions. With more, it waits for those of its whole shard. */
+const COMPARED_DELETIONS_MAX = 64;
+
+/** A write, with the key hashes and the shards that it touches. A step of a deleteRange has one shard and no hashes. */
+export interface LocatedWrite {
+  readonly call: WriteCall;
+  readonly commands: readonly Command[];
+  readonly hashes: readonly number[];
+  readonly shards: readonly Shard[];
+  /**
+   * The default coordinator. For a `transact` command, it is the shard with the highest Raft group id; for other
+   * commands, the shard of the first key. All clients use this rule, so their writes to the same keys reach the same
+   * coordinator, which can then lock the keys once for all of them.
+   */
+  readonly coordinator: Shard;
+}
+
+export function locateWrite(shardMap: ClientShardMap, call: WriteCall, commands: readonly Command[]): LocatedWrite {
+  const hashes: number[] = [];
+  const shards: Shard[] = [];
+  for (const { key } of commands) {
+    // The `transact` command that starts a transaction has no key.
+    if (key.length === 0) continue;
+    const shard = shardMap.shardForKey(key);
+    hashes.push(hashKey(key));
+    if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
+  }
+  // A write without any key goes to the lowest shard.
+  const [first = shardMap.shardForKey('')] = shards;
+  const isFirstKeyCoordinator = commands[0]?.kind !== COMMAND.transact;
+  return {
+    call,
+    commands,
+    hashes,
+    shards,
+    coordinator: isFirstKeyCoordinator ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
+  };
+}
+
+/** Hashes the key's bytes. The hash is keyed, because the users of a server share its client. */
+function hashKey(key: Bytes): number {
+  let hash = HASH_SEED;
+  for (let i = 0; i < key.length; i++) {
+    const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
+    if (byte > 0x7f && typeof key === 'string') return hashKey(Buffer.from(key));
+    hash = extendHash(hash, byte);
+  }
+  return hash;
+}
+
+interface TrackedWrite {
+  readonly call: WriteCall;
+  readonly hashes: readonly number[];
+  readonly shards: readonly Shard[];
+  readonly pipeline: WritePipeline;
+}
+
+interface DeletionBarrier {
+  /** Recorded here because the deletion itself changes on a response, while writes are still waiting. */
+  readonly range: Range;
+  /** True if the current step is in a detached pipeline. The barrier then lasts until its response, despite a timeout. */
+  readonly isDetached: boolean;
+}
+
+export class DependencyQueue implements WriteLocation {
+  readonly #channel: Channel;
+  readonly #backlog: WriteBacklog;
+  /** The waiting writes, in call order. They count towards the backlog. */
+  #waiting = new Map<WriteCall, readonly Command[]>();
+  readonly #waitingKeyHashes = new Set<number>();
+  /** The groups that serve the keys of `#waitingKeyHashes`. */
+  readonly #waitingGroups = new Set<number>();
+  /** The groups in which all further writes wait for a deletion. */
+  readonly #closedGroups = new Set<number>();
+  /** The writes in pipelines other than the plain ones, in the order in which they entered them. */
+  #tracked: TrackedWrite[] = [];
+  readonly #trackedByKeyHash = new Map<number, TrackedWrite[]>();
+  /** The pipelines whose shard has split. */
+  readonly #splitBarriers = new Set<WritePipeline>();
+  readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
+  /** True if the next `release` may find a waiting write that can be routed. */
+  #mayRelease = false;
+
+  constructor(channel: Channel, backlog: WriteBacklog) {
+    this.#channel = channel;
+    this.#backlog = backlog;
+  }
+
+  /** True if a new write can depend only on writes in the plain pipelines. Every write checks this. */
+  get isClear(): boolean {
+    return (
+      this.#tracked.length + this.#waitingKeyHashes.size + this.#splitBarriers.size + this.#deletionBarriers.size === 0
+    );
+  }
+
+  // Dependencies on barriers and waiting writes.
+
+  /** Returns true if the write must wait for a barrier or a waiting write. Later writes then stay behind it. */
+  holdBack(write: LocatedWrite): boolean {
+    const { call, commands, shards } = write;
+    // The start of a watch changes no key. If it waited, the watch would miss the later writes that do not wait.
+    if (commands[0]?.kind === COMMAND.retainChanges) return this.#isBehindSplit(shards);
+    if (this.#isBehindSplit(shards) || shards.some((shard) => this.#holdBehindDeletion(write, shard))) {
+      if (commands.length > 1 || call.decoder.deletion !== undefined) this.#recordWaiting(write);
+      return true;
+    }
+    if (!this.#followsWaitingWrite(write)) return false;
+    this.#recordWaiting(write);
+    return true;
+  }
+
+  /** Keeps later writes behind a write that waits for the responses to earlier ones. Every `release` retries it. */
+  holdForResponses(write: LocatedWrite): void {
+    this.#recordWaiting(write);
+    this.#mayRelease = true;
+  }
+
+  #recordWaiting({ call, hashes, shards }: LocatedWrite): void {
+    const { deletion } = call.decoder;
+    if (deletion !== undefined) this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ false);
+    else {
+      for (const hash of hashes) this.#waitingKeyHashes.add(hash);
+      for (const { group } of shards) this.#waitingGroups.add(group);
+    }
+  }
+
+  #followsWaitingWrite({ call, hashes, coordinator }: LocatedWrite): boolean {
+    // A range cannot be compared with hashes, so a deletion follows all waiting writes of its shard.
+    if (call.decoder.deletion !== undefined) return this.#waitingGroups.has(coordinator.group);
+    return hashes.some((hash) => this.#waitingKeyHashes.has(hash));
+  }
+
+  #isBehindSplit(shards: readonly Shard[]): boolean {
+    for (const pipeline of this.#splitBarriers)
+      if (shards.some((shard) => overlaps(pipeline.shard, shard))) return true;
+    return false;
+  }
+
+  #holdBehindDeletion({ call, commands }: LocatedWrite, shard: Shard): boolean {
+    if (this.#closedGroups.has(shard.group)) return true;
+    let comparedCount = 0;
+    for (const [{ order }, { range }] of this.#deletionBarriers) {
+      if (order >= call.order || !overlaps(range, shard)) continue;
+      // A Redis request can access keys that it does not name.
+      if (++comparedCount > COMPARED_DELETIONS_MAX || commands.some(({ kind }) => kind === COMMAND.redis)) {
+        this.#closedGroups.add(shard.group);
+        return true;
+      }
+      if (commands.some((command) => touches(command, range))) return true;
+    }
+    return false;
+  }
+
+  #setDeletionBarrier(call: WriteCall, range: Range, isDetached: boolean): void {
+    if (range === EMPTY_RANGE) this.#deletionBarriers.delete(call);
+    else this.#deletionBarriers.set(call, { range, isDetached });
+  }
+
+  /** Holds back all writes to the range of a pipeline whose shard has split. */
+  addSplitBarrier(pipeline: WritePipeline): void {
+    this.#splitBarriers.add(pipeline);
+  }
+
+  // Dependencies on writes in pipelines.
+
+  /** Records a write that has entered a plain pipeline. Only the further steps of a deletion can be overtaken there. */
+  trackPlain(call: WriteCall): void {
+    const { deletion } = call.decoder;
+    if (deletion === undefined) return;
+    const range = deletion.mayRepeatShard ? deletion.remaining : deletion.afterCurrentShard;
+    this.#setDeletionBarrier(call, range, /* isDetached */ false);
+  }
+
+  /** Records a write in any other pipeline, until it has received a response. */
+  track({ call, hashes, shards }: LocatedWrite, pipeline: WritePipeline): void {
+    const { deletion } = call.decoder;
+    if (deletion === undefined) this.#addTracked({ call, hashes, shards, pipeline });
+    else this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ true);
+  }
+
+  /**
+   * Returns the pipeline that holds the tracked earlier writes to the same keys, undefined if there are none, or 'wait'
+   * if the write cannot be queued after them.
+   */
+  pipelineOfEarlierWrites({ call, hashes, coordinator }: LocatedWrite): WritePipeline | undefined | 'wait' {
+    if (call.decoder.deletion !== undefined)
+      return this.#hasTrackedWriteIn(coordinator, call.order) ? 'wait' : undefined;
+    let pipeline: WritePipeline | undefined;
+    for (const hash of hashes) {
+      const earlier = this.#unfinishedWrites(hash)?.at(-1);
+      if (earlier === undefined) continue;
+      // A settled call here has timed out or was aborted, but may still be applied. The last condition is true if the
+      // earlier writes are in two different pipelines.
+      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline))
+        return 'wait';
+      pipeline = earlier.pipeline;
+    }
+    return pipeline;
+  }
+
+  #hasTrackedWriteIn(range: Range, beforeOrder: number): boolean {
+    return this.#tracked.some(
+      ({ call, shards }) =>
+        call.order < beforeOrder && call.mayStillApply && shards.some((shard) => overlaps(shard, range)),
+    );
+  }
+
+  /** Returns true if a pending write to several shards has one of these keys. */
+  hasCrossShardWriteTo(hashes: readonly number[]): boolean {
+    const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
+    return hashes.some((hash) => this.#trackedByKeyHash.get(hash)?.some(isPendingCrossShard));
+  }
+
+  /** Returns the tracked writes to a key, after dropping finished ones from the end of the list. */
+  #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
+    const tracked = this.#trackedByKeyHash.get(hash);
+    while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
+    return tracked;
+  }
+
+  #addTracked(tracked: TrackedWrite): void {
+    this.#tracked.push(tracked);
+    // Append to the key's list, or create the list.
+    for (const hash of tracked.hashes)
+      if (!this.#trackedByKeyHash.get(hash)?.push(tracked)) this.#trackedByKeyHash.set(hash, [tracked]);
+  }
+
+  /** Stops tracking the writes that have finished, or have returned to this queue. */
+  #pruneTracked(): void {
+    const kept = this.#tracked.filter(({ call }) => call.mayStillApply && call.location !== this);
+    this.#tracked = [];
+    this.#trackedByKeyHash.clear();
+    for (const tracked of kept) this.#addTracked(tracked);
+  }
+
+  // The waiting writes.
+
+  /**
+   * Adds a new write. It passes through a temporary queue, because enqueuing is what validates a write and copies its
+   * bytes.
+   * @throws EraftError if it exceeds a size limit.
+   */
+  add(call: WriteCall, commands: readonly Command[]): void {
+    const queue = new WriteQueue(this.#channel, this.#backlog, /* lastError */ () => undefined);
+    queue.enqueue(call, commands);
+    for (const write of queue.drain()) this.#insert(write);
+  }
+
+  /** Adds writes that a shard's pipeline has handed back unapplied, and restores call order. */
+  addReturned(writes: readonly UnbatchedWrite[]): void {
+    for (const write of writes) this.#insert(write);
+    this.#waiting = new Map([...this.#waiting].sort(([a], [b]) => a.order - b.order));
+    this.#pruneTracked();
+    this.#mayRelease = true;
+  }
+
+  #insert({ call, commands }: UnbatchedWrite): void {
+    // The call remembers its holder, so that it can `withdraw` itself.
+    call.location = this;
+    this.#waiting.set(call, commands);
+    this.#backlog.add(call);
+  }
+
+  /** Makes the next `release` route the waiting writes again, because their shards may have changed. */
+  onShardMapChanged(): void {
+    this.#mayRelease = true;
+  }
+
+  /**
+   * Removes the dependencies that have ended, and offers the waiting writes to the router in call order.
+   *
+   * @param tryFinishSplit - Returns true if the barrier of a pipeline whose shard has split can be lifted.
+   * @param tryRoute - Returns false if the write must keep waiting.
+   */
+  release(
+    tryFinishSplit: (pipeline: WritePipeline) => boolean,
+    tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean,
+  ): void {
+    // To amortize the cost, prune only once the middle write is settled: writes finish roughly in order, so about half
+    // can then be removed.
+    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#pruneTracked();
+    if (!this.#liftBarriers(tryFinishSplit) && !this.#mayRelease) return;
+    this.#mayRelease = false;
+    this.#waitingKeyHashes.clear();
+    this.#waitingGroups.clear();
+    this.#closedGroups.clear();
+    for (const [call, commands] of this.#waiting) {
+      // The pipeline that accepts the write counts it again.
+      this.#backlog.remove(call);
+      if (tryRoute(call, commands)) this.#waiting.delete(call);
+      else this.#backlog.add(call);
+    }
+  }
+
+  /** Returns true if a barrier has ended. */
+  #liftBarriers(tryFinishSplit: (pipeline: WritePipeline) => boolean): boolean {
+    const countBefore = this.#splitBarriers.size + this.#deletionBarriers.size;
+    if (countBefore === 0) return false;
+    for (const pipeline of this.#splitBarriers) if (tryFinishSplit(pipeline)) this.#splitBarriers.delete(pipeline);
+    for (const [call, { isDetached }] of this.#deletionBarriers)
+      if (isDetached ? !call.mayStillApply : call.isSettled) this.#deletionBarriers.delete(call);
+    return this.#splitBarriers.size + this.#deletionBarriers.size < countBefore;
+  }
+
+  /** Moves the deadlines of the writes that were called after `earlier` by `ms`, but not past its own deadline. */
+  extendDeadlinesAfter(earlier: WriteCall, ms: number): void {
+    for (const call of this.#waiting.keys())
+      if (call.order > earlier.order && call.deadline < earlier.deadline)
+        call.deadline = Math.min(call.deadline + ms, earlier.deadline);
+  }
+
+  /**
+   * Removes a call that timed out or was aborted, and returns its outcome: a waiting write is known to be not applied.
+   */
+  withdraw(call: WriteCall): 'not-applied' {
+    // A write with several keys may be all that a later write waits for.
+    if (call.headerCount > 1) this.#mayRelease = true;
+    this.#waiting.delete(call);
+    this.#backlog.remove(call);
+    return 'not-applied';
+  }
+
+  /** The cause to report if a waiting call times out. */
+  get lastError(): EraftError | undefined {
+    if (!this.#channel.isUp) return this.#channel.lastDownReason;
+    const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
+    return new EraftError('ERAFT_UNAVAILABLE', reason);
+  }
+}
+
+function touches({ kind, key, value }: Command, range: Range): boolean {
+  if (kind === COMMAND.deleteRange) return overlaps(range, { first: Buffer.from(key), end: Buffer.from(value) });
+  return key.length > 0 && contains(range, Buffer.from(key));
+}
