@@ -10,6 +10,7 @@ import type { ResultDispatcher } from './result-dispatcher.js';
 import { LeaderHints } from './routing/leader-hints.js';
 import { LeaderWaitQueue } from './routing/leader-wait-queue.js';
 import { LoadMeter } from './split/load-meter.js';
+import { StepSender } from './txn/steps.js';
 import { Transactions } from './txn/transactions.js';
 import { ChangeFeed } from './watch/change-feed.js';
 import { type WriteBudgets, WritePipeline } from './write-pipeline.js';
@@ -64,10 +65,16 @@ export class Shard implements ReplicaListener {
     this.meter = new LoadMeter(context.random);
     this.writes = new WritePipeline(context, replica, shared, this.meter);
     this.transactions = new Transactions({
-      context,
       replica,
       writes: this.writes,
+      stateMachine: context.stateMachine,
+      steps: new StepSender(context.client, context.multiRaft),
       lockWaitBudget: shared.lockWaitBudget,
+      clock: context.clock,
+      unixMs: () => context.multiRaft.wallClocks.now().earliest,
+      random: context.random,
+      reroute: context.reroute,
+      reject: context.reject,
     });
     this.expiry = new KeyExpiry(context, replica);
     this.reads = new ReadQueue(context, replica, shared.reads, this.expiry, this.meter);

@@ -1,9 +1,11 @@
 // Reads and writes that the state machine rejected because a cross-shard transaction has locked one of their keys (see
-// transactions.ts). They are retried when the lock is released, before a later transaction can lock the key.
+// protocol.ts). They are retried when the lock is released, before a later transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
@@ -12,8 +14,8 @@ import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { TxnDeps } from './deps.js';
-import { type KeyRange, type LockPriority, LockRequest } from './lock-queue.js';
+import type { RequestBudget } from '../request-budget.js';
+import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
 import { batchStatusOf } from './steps.js';
 
 /**
@@ -41,7 +43,11 @@ interface BlockedRequest {
 }
 
 export class BlockedRequests {
-  readonly #deps: TxnDeps;
+  readonly #replica: ReplicaHandle;
+  readonly #lockQueue: LockQueue;
+  readonly #lockWaitBudget: RequestBudget;
+  readonly #clock: Clock;
+  readonly #reroute: (frame: Uint8Array, pending: PendingRequest) => void;
   readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
    * The last blocked request of each session. A session numbers one client's write batches, so the state machine
@@ -49,8 +55,18 @@ export class BlockedRequests {
    */
   readonly #lastBySession = new KeyedMap<number, LockRequest>();
 
-  constructor(deps: TxnDeps) {
-    this.#deps = deps;
+  constructor(
+    replica: ReplicaHandle,
+    lockQueue: LockQueue,
+    lockWaitBudget: RequestBudget,
+    clock: Clock,
+    reroute: (frame: Uint8Array, pending: PendingRequest) => void,
+  ) {
+    this.#replica = replica;
+    this.#lockQueue = lockQueue;
+    this.#lockWaitBudget = lockWaitBudget;
+    this.#clock = clock;
+    this.#reroute = reroute;
   }
 
   get isIdle(): boolean {
@@ -88,15 +104,14 @@ export class BlockedRequests {
 
   /** Queues the request for its keys. Returns false if it cannot wait, in which case the rejection is sent. */
   #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
-    const { context, lockQueue, lockWaitBudget, replica } = this.#deps;
     // Only a leader that has applied all entries of earlier terms queues requests, and only while the limit on waiting
     // requests (`lockWaitBudget`) has room.
-    if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
-    const [lockRequest, session] = [lockRequestOf(frame, lockQueue.nextPriority()), sessionOf(frame)];
+    if (!this.#replica.isEstablishedLeader || !pending.moveToBudget(this.#lockWaitBudget)) return false;
+    const [lockRequest, session] = [lockRequestOf(frame, this.#lockQueue.nextPriority()), sessionOf(frame)];
     const blocked = {
       lockRequest,
       session,
-      waitingSince: context.clock.now(),
+      waitingSince: this.#clock.now(),
       blockerCount: 0,
       rejection: copySlice(rejection, 0, rejection.length),
     };
@@ -110,13 +125,13 @@ export class BlockedRequests {
       return false;
     };
     lockRequest.onGranted = () => {
-      blocked.waitingSince = context.clock.now();
-      context.reroute(frame, pending);
+      blocked.waitingSince = this.#clock.now();
+      this.#reroute(frame, pending);
       // The write has been proposed, so the log now preserves its order.
-      if (pending.isWrite) lockQueue.remove(lockRequest);
+      if (pending.isWrite) this.#lockQueue.remove(lockRequest);
     };
     // The second argument keeps the request behind the previous one of its session.
-    const isGranted = lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
+    const isGranted = this.#lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
     if (session !== 0) this.#lastBySession.set(session, lockRequest);
     if (isGranted) lockRequest.onGranted();
     return true;
@@ -127,7 +142,7 @@ export class BlockedRequests {
     if (blocked === undefined) return;
     this.#blocked.delete(pending);
     if (this.#lastBySession.get(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
-    this.#deps.lockQueue.remove(blocked.lockRequest);
+    this.#lockQueue.remove(blocked.lockRequest);
   }
 
   /**

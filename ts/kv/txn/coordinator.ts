@@ -1,26 +1,44 @@
-// The coordinator's side of cross-shard transactions (see transactions.ts for the steps). The coordinator is the shard
-// that executes a transaction in its own log, after it has locked the keys in the other shards (the participants) and
-// imported their values. It records each lock until the lock is resolved: the participant has applied the transaction's
-// writes and unlocked the keys.
+// The coordinator's side of cross-shard transactions. It passes events to the state machines of protocol.ts, which
+// define the order of the steps, and performs their effects.
 //
 // Transactions arrive in batches, each of which is one client write frame. Batches queue up while the keys of earlier
 // batches are being locked, and then share one lock attempt.
 
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { decodeBatchKeys } from '../../proto/txn.js';
+import { decodeBatchKeys, encodeLockRequests } from '../../proto/txn.js';
+import { internalRequester } from '../internal-client.js';
 import { PendingRequest } from '../pending-request.js';
-import { canPropose, type TxnDeps } from './deps.js';
-import { LockAttempt, type PreparedLock } from './lock-attempt.js';
-import { abortLock, decideStep, resolveAfterDecide, type TxnLock } from './resolve.js';
-import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutMs, type TxnStep } from './steps.js';
+import type { WritePipeline } from '../write-pipeline.js';
+import { type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
+import {
+  type AttemptEffect,
+  type AttemptEvent,
+  abortResolution,
+  advanceResolution,
+  LockAttempt,
+  type PreparedLock,
+  RESOLUTION_START,
+  type StepResult,
+  type TxnLock,
+} from './protocol.js';
+import {
+  batchStatusOf,
+  canPropose,
+  decideStep,
+  encodeStep,
+  readStepResult,
+  type StepSender,
+  type TxnStep,
+} from './steps.js';
 
 /**
  * How long new batches wait for the current lock attempt before they start a concurrent one. A batch keeps waiting
@@ -29,8 +47,6 @@ import { batchStatusOf, encodeStep, type StepResult, stepRequester, stepTimeoutM
 const BATCHING_MS_MAX = 50;
 /** The maximum backoff of a batch whose keys could not be locked. */
 const RETRY_MS_MAX = 50;
-/** How often the queue is checked for batches that are ready for an attempt. */
-const QUEUE_POLL_MS = 2;
 /** An attempt takes no further batches once their frames total this size. */
 const ATTEMPT_BYTES_MAX = LIMITS.batchBytesMax / 8;
 
@@ -53,17 +69,40 @@ interface CrossShardBatch {
   blockingShard?: number;
 }
 
+interface RunningAttempt {
+  readonly machine: LockAttempt;
+  readonly batches: readonly CrossShardBatch[];
+  /** The union of the batches' `keys`. */
+  readonly keys: KeyedMap<string, boolean>;
+  readonly term: number;
+  readonly priority: LockPriority;
+  readonly batchingDeadline: number;
+  /** The event that is being handled, followed by those that its effects have raised. */
+  readonly events: AttemptEvent[];
+  /** The place of this shard's own keys in its lock queue. It stops other transactions from locking them. */
+  localLock?: LockRequest | undefined;
+  localLockTimeout?: Timer;
+}
+
+interface CoordinatorDeps {
+  readonly replica: ReplicaHandle;
+  readonly writes: WritePipeline;
+  readonly lockQueue: LockQueue;
+  readonly steps: StepSender;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly reroute: (frame: Uint8Array, pending: PendingRequest) => void;
+  readonly reject: (pending: PendingRequest, error: EraftError) => void;
+}
+
 export class Coordinator {
-  readonly #deps: TxnDeps;
+  readonly #deps: CoordinatorDeps;
   #queue: CrossShardBatch[] = [];
-  readonly #attempts = new Map<LockAttempt, readonly CrossShardBatch[]>();
+  readonly #attempts = new Set<RunningAttempt>();
   /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
-  #latestAttempt: { readonly attempt: LockAttempt; readonly batchingDeadline: number } | undefined;
-  #timer: Timer | undefined;
-  /**
-   * The names of resolved locks whose records in this shard are not deleted yet. A *forget step*, a command in this
-   * shard's log, deletes one. These steps are proposed together with the next transaction.
-   */
+  #latestAttempt: RunningAttempt | undefined;
+  #wakeUp: { readonly at: number; readonly timer: Timer } | undefined;
+  /** The names of the resolved locks that await their forget step, which usually joins the next transaction. */
   readonly #resolvedLocks = new Set<string>();
   /**
    * The number of locks that are not resolved yet, although their transaction has been proposed. `isIdle` needs this
@@ -71,7 +110,7 @@ export class Coordinator {
    */
   #resolvingCount = 0;
 
-  constructor(deps: TxnDeps) {
+  constructor(deps: CoordinatorDeps) {
     this.#deps = deps;
   }
 
@@ -79,11 +118,8 @@ export class Coordinator {
     return this.#queue.length + this.#attempts.size + this.#resolvingCount + this.#resolvedLocks.size === 0;
   }
 
-  /** Queues a cross-shard batch. `frame` is valid only during the call. */
+  /** Queues a cross-shard batch that `WritePipeline.admit` has accepted. `frame` is valid only during the call. */
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
-    // `admit` validates the request and charges it to the memory limit for requests that wait for locks. It returns the
-    // number of commands, or zero if it has rejected the request.
-    if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) === 0) return;
     const { session } = decodeBatchSummary(frameBody(frame));
     pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
     this.#queue.push({
@@ -101,12 +137,15 @@ export class Coordinator {
 
   /** Handles a participant's request to abort the lock `name`. Returns false if the lock is about to be used. */
   requestAbort(name: string): boolean {
-    return [...this.#attempts.keys()].every((attempt) => attempt.requestAbort(name));
+    return [...this.#attempts].every(({ machine }) => machine.requestAbort(name));
   }
 
   /** Handles a participant's request to give up the lock `name` for an older request (see lock-queue.ts). */
   wound(name: string): void {
-    for (const attempt of [...this.#attempts.keys()]) attempt.wound(name);
+    for (const attempt of [...this.#attempts]) {
+      const group = attempt.machine.participantOf(name);
+      if (group !== undefined) this.#dispatch(attempt, { type: 'wounded', group });
+    }
   }
 
   isResolved(name: string): boolean {
@@ -126,34 +165,53 @@ export class Coordinator {
 
   /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
   stop(): void {
-    // `fail` takes the shard to blame, which here is this one.
-    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.groupId);
+    this.#wakeUp?.timer.cancel();
+    this.#wakeUp = undefined;
+    for (const attempt of [...this.#attempts])
+      this.#dispatch(attempt, { type: 'failed', group: this.#deps.replica.groupId });
     this.#processQueue();
   }
 
+  /** Runs when a batch is queued, an attempt ends, or the batching deadline or a batch's backoff passes. */
   #processQueue(): void {
-    const { context, replica } = this.#deps;
-    const now = context.clock.now();
+    const { clock, replica, reroute } = this.#deps;
+    const now = clock.now();
     if (!canPropose(replica)) {
-      for (const { frame, pending } of this.#queue.splice(0)) context.reroute(frame, pending);
+      for (const { frame, pending } of this.#queue.splice(0)) reroute(frame, pending);
     } else if (now >= (this.#latestAttempt?.batchingDeadline ?? now)) {
       const batches = this.#dequeueReady(now);
       if (batches.length > 0) this.#startAttempt(batches, now);
     }
-    this.#scheduleProcessing();
+    if (this.#queue.length > 0) this.#wakeAt(this.#nextDeadline(now), now);
   }
 
-  #scheduleProcessing(): void {
-    if (this.#queue.length === 0 || this.#timer !== undefined) return;
-    this.#timer = this.#deps.context.clock.after(QUEUE_POLL_MS, () => {
-      this.#timer = undefined;
+  #processQueueAtEndOfTurn(): void {
+    if (this.#queue.length > 0) this.#deps.clock.endOfTurn(() => this.#processQueue());
+  }
+
+  /** Returns infinity if the queued batches only wait for the attempts of their sessions to end. */
+  #nextDeadline(now: number): number {
+    const batchingDeadline = this.#latestAttempt?.batchingDeadline ?? now;
+    if (batchingDeadline > now) return batchingDeadline;
+    let deadline = Number.POSITIVE_INFINITY;
+    for (const { nextAttemptAt } of this.#queue) if (nextAttemptAt > now) deadline = Math.min(deadline, nextAttemptAt);
+    return deadline;
+  }
+
+  /** Keeps a timer that is due earlier, so that a busy coordinator does not need a new one for each attempt. */
+  #wakeAt(at: number, now: number): void {
+    if (at >= (this.#wakeUp?.at ?? Number.POSITIVE_INFINITY)) return;
+    this.#wakeUp?.timer.cancel();
+    const timer = this.#deps.clock.after(Math.ceil(at - now), () => {
+      this.#wakeUp = undefined;
       this.#processQueue();
     });
+    this.#wakeUp = { at, timer };
   }
 
   /** Removes and returns the batches for the next attempt. The batches of a session stay in order. */
   #dequeueReady(now: number): CrossShardBatch[] {
-    const busySessions = new Set([...this.#attempts.values()].flat().map(({ session }) => session));
+    const busySessions = new Set([...this.#attempts].flatMap(({ batches }) => batches).map(({ session }) => session));
     const batches: CrossShardBatch[] = [];
     let bytes = 0;
     this.#queue = this.#queue.filter((batch) => {
@@ -171,91 +229,161 @@ export class Coordinator {
   }
 
   #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
+    const { lockQueue, replica, steps } = this.#deps;
     const keys = new KeyedMap<string, boolean>();
     for (const batch of batches) {
       batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
       for (const [key, needsValue] of batch.keys) if (needsValue || !keys.has(key)) keys.set(key, needsValue);
     }
-    const finishAttempt = (): void => {
-      this.#attempts.delete(attempt);
-      if (this.#latestAttempt?.attempt === attempt) this.#latestAttempt = undefined;
-      if (this.#queue.length > 0) this.#deps.context.clock.endOfTurn(() => this.#processQueue());
-    };
+    const keysByGroup = new Map<number, string[]>();
+    for (const key of [...keys.keys()].sort()) {
+      const group = steps.groupOf(key);
+      const groupKeys = keysByGroup.get(group);
+      if (groupKeys === undefined) keysByGroup.set(group, [key]);
+      else groupKeys.push(key);
+    }
     const oldest = batches.reduce((a, b) => (a.startedAtUnixMs <= b.startedAtUnixMs ? a : b));
-    const attempt = new LockAttempt(this.#deps, keys, this.#deps.lockQueue.nextPriority(oldest.startedAtUnixMs), {
-      onLocked: (locks) => {
-        this.#proposeTransactions(batches, locks);
-        finishAttempt();
-      },
-      // `group` is the shard whose keys could not be locked.
-      onFailed: (group, isQueueMoving) => {
-        if (isQueueMoving) {
-          for (const batch of batches) batch.firstAttemptAt = Number.POSITIVE_INFINITY;
-          this.#queue = batches.concat(this.#queue);
-        } else this.#requeue(batches, group);
-        finishAttempt();
-      },
-    });
-    this.#attempts.set(attempt, batches);
-    this.#latestAttempt = { attempt, batchingDeadline: now + BATCHING_MS_MAX };
-    attempt.start();
+    const attempt: RunningAttempt = {
+      machine: new LockAttempt(replica.groupId, keysByGroup),
+      batches,
+      keys,
+      term: replica.term,
+      priority: lockQueue.nextPriority(oldest.startedAtUnixMs),
+      batchingDeadline: now + BATCHING_MS_MAX,
+      events: [],
+    };
+    this.#attempts.add(attempt);
+    this.#latestAttempt = attempt;
+    const leaderless = [...keysByGroup.keys()].find((group) => group !== replica.groupId && !steps.hasLeader(group));
+    this.#dispatch(attempt, leaderless === undefined ? { type: 'start' } : { type: 'failed', group: leaderless });
   }
 
-  /**
-   * Proposes three things, usually in a single log entry: an *import step* per lock, which copies the values of its
-   * keys into this shard; the batches; and a *decide step* per lock, which produces the writes for its participant. It
-   * is also safe if only the first few of these commit, because the next leader resolves every imported lock.
-   */
-  #proposeTransactions(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
-    const { context, replica } = this.#deps;
-    this.forgetResolved();
-    for (const lock of locks) {
-      // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
-      // higher revision than the participant has reached.
-      replica.raiseRevision(lock.revision);
-      // `number` is the step's numeric argument: the import is valid only if it is appended in this Raft term.
-      this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
-        // The import was not applied, for example because the disk is full. The decide step would fail too, so release
-        // the lock now.
-        if (result === 'refused') abortLock(context, lock);
-      });
+  /** The only entry for an attempt's events. An event that an effect raises synchronously waits for its turn. */
+  #dispatch(attempt: RunningAttempt, event: AttemptEvent): void {
+    const { replica } = this.#deps;
+    if (attempt.events.push(event) > 1) return;
+    for (const next of attempt.events) {
+      // An attempt must not propose outside the term in which it began (see `LockAttempt`).
+      if (!canPropose(replica) || replica.term !== attempt.term)
+        this.#perform(attempt, attempt.machine.step({ type: 'failed', group: replica.groupId }));
+      this.#perform(attempt, attempt.machine.step(next));
     }
+    attempt.events.length = 0;
+    if (attempt.machine.state === 'locking' || !this.#attempts.delete(attempt)) return;
+    if (this.#latestAttempt === attempt) this.#latestAttempt = undefined;
+    this.#processQueueAtEndOfTurn();
+  }
+
+  #perform(attempt: RunningAttempt, effects: readonly AttemptEffect[]): void {
+    for (const effect of effects) {
+      if (effect.type === 'lockLocal') this.#lockLocal(attempt, effect.keys);
+      else if (effect.type === 'prepare') this.#prepare(attempt, effect.group, effect.keys, effect.mayReadValues);
+      else if (effect.type === 'forgetResolved') this.forgetResolved();
+      else if (effect.type === 'import') this.#import(effect.lock, attempt.term);
+      else if (effect.type === 'execute') this.#execute(attempt.batches);
+      else if (effect.type === 'decide') this.#decide(effect.lock);
+      else if (effect.type === 'unlockLocal') this.#unlockLocal(attempt);
+      else if (effect.type === 'abort') this.#abort(effect.lock);
+      else if (effect.type === 'retry') this.#retry(attempt.batches, effect.group, effect.isQueueMoving);
+    }
+  }
+
+  #lockLocal(attempt: RunningAttempt, keys: readonly string[]): void {
+    const { clock, lockQueue, replica, steps } = this.#deps;
+    const group = replica.groupId;
+    const request = new LockRequest('lock', attempt.priority, keys);
+    attempt.localLock = request;
+    const wound = (): void => {
+      if (attempt.localLock === request) this.#dispatch(attempt, { type: 'wounded', group });
+    };
+    request.onWounded = () => clock.endOfTurn(wound);
+    request.onGranted = () => {
+      attempt.localLockTimeout?.cancel();
+      this.#dispatch(attempt, { type: 'lockedLocally', group });
+    };
+    if (lockQueue.enqueue(request)) request.onGranted();
+    else
+      attempt.localLockTimeout = clock.after(steps.lockWaitMs, () =>
+        this.#dispatch(attempt, { type: 'failed', group, isQueueMoving: request.hasAdvanced }),
+      );
+  }
+
+  #unlockLocal(attempt: RunningAttempt): void {
+    const { localLock, machine } = attempt;
+    if (localLock === undefined) return;
+    attempt.localLock = undefined;
+    attempt.localLockTimeout?.cancel();
+    if (machine.state === 'proposed') this.#deps.lockQueue.unblockProposals(localLock);
+    this.#deps.lockQueue.remove(localLock);
+  }
+
+  #prepare(attempt: RunningAttempt, group: number, keys: readonly string[], mayReadValues: boolean): void {
+    const lockRequests = encodeLockRequests(keys, (key) => mayReadValues && attempt.keys.get(key) === true);
+    const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
+    const step = { kind: COMMAND.prepare, key: keys[0] ?? '', value, number: this.#deps.replica.groupId };
+    this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type: 'prepared', group, result }));
+  }
+
+  /** The import is valid only if it is appended in `term`. */
+  #import(lock: PreparedLock, term: number): void {
+    // Each shard numbers its writes with its own revisions. A key's revision must grow, so the transaction needs a
+    // higher revision than the participant has reached.
+    this.#deps.replica.raiseRevision(lock.revision);
+    this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: term }, (result) => {
+      // For example, the disk is full. The decide step would fail too, so release the lock now.
+      if (result === 'refused') this.#abort(lock);
+    });
+  }
+
+  #execute(batches: readonly CrossShardBatch[]): void {
     // A batch is blocked if another transaction has locked one of its keys in this shard.
     for (const batch of batches)
-      this.#proposeBatch(batch, () => this.#requeue([batch], replica.groupId, /* delayAll */ true));
-    for (const lock of locks) {
-      this.#resolvingCount++;
-      this.#proposeStep(decideStep(lock), (result) =>
-        resolveAfterDecide(context, lock, result, (isResolved) => {
-          this.#resolvingCount--;
-          if (isResolved) this.onResolved(lock);
-        }),
-      );
-    }
+      this.#proposeBatch(batch, () => {
+        if (this.#backOff(batch, this.#deps.replica.groupId, this.#deps.random())) this.#queue.unshift(batch);
+        this.#processQueueAtEndOfTurn();
+      });
   }
 
-  /**
-   * Puts batches back at the front of the queue. Those that need keys of `blockingShard` are retried after a delay, and
-   * the others immediately. With `delayAll`, all of them are delayed.
-   */
-  #requeue(batches: readonly CrossShardBatch[], blockingShard: number, delayAll = false): void {
-    const { context, replica } = this.#deps;
-    const now = context.clock.now();
-    const isInBlockingShard = (key: string): boolean =>
-      (context.multiRaft.shardMap.shardOf(key)?.group ?? 0) === blockingShard;
-    const jitter = context.random();
+  #decide(lock: TxnLock): void {
+    this.#resolvingCount++;
+    const onDone = (isResolved: boolean): void => {
+      this.#resolvingCount--;
+      if (isResolved) this.onResolved(lock);
+    };
+    this.#proposeStep(decideStep(lock, RESOLUTION_START.chunkIndex), (result) =>
+      this.#deps.steps.resolve(lock, advanceResolution(lock, RESOLUTION_START, result), onDone),
+    );
+  }
+
+  /** If this fails, the participant later resolves the lock as an orphan. */
+  #abort(lock: TxnLock): void {
+    this.#deps.steps.resolve(lock, abortResolution(lock));
+  }
+
+  /** Puts batches back at the front of the queue. Those with keys in `blockingShard` back off, unless its queue moves. */
+  #retry(batches: readonly CrossShardBatch[], blockingShard: number, isQueueMoving: boolean): void {
+    const { random, steps } = this.#deps;
+    const isInBlockingShard = (key: string): boolean => steps.groupOf(key) === blockingShard;
+    const jitter = random();
     const requeued = batches.filter((batch) => {
-      if (!delayAll && ![...(batch.keys?.keys() ?? [])].some(isInBlockingShard)) return true;
-      const elapsedMs = now - batch.firstAttemptAt;
-      batch.blockingShard = blockingShard;
-      batch.nextAttemptAt = now + 1 + jitter * Math.min(elapsedMs, RETRY_MS_MAX);
-      batch.pending.timeoutReason = lockFailureMessage(blockingShard);
-      if (elapsedMs < stepTimeoutMs(context) || !canPropose(replica)) return true;
-      this.#giveUp(batch, blockingShard);
-      return false;
+      if (isQueueMoving) batch.firstAttemptAt = Number.POSITIVE_INFINITY;
+      else if ([...batch.keys.keys()].some(isInBlockingShard)) return this.#backOff(batch, blockingShard, jitter);
+      return true;
     });
     this.#queue = requeued.concat(this.#queue);
-    this.#scheduleProcessing();
+  }
+
+  /** Delays the batch's next attempt. If it has tried for too long, gives up instead and returns false. */
+  #backOff(batch: CrossShardBatch, blockingShard: number, jitter: number): boolean {
+    const { clock, replica, steps } = this.#deps;
+    const now = clock.now();
+    const elapsedMs = now - batch.firstAttemptAt;
+    batch.blockingShard = blockingShard;
+    batch.nextAttemptAt = now + 1 + jitter * Math.min(elapsedMs, RETRY_MS_MAX);
+    batch.pending.timeoutReason = lockFailureMessage(blockingShard);
+    if (elapsedMs < steps.timeoutMs || !canPropose(replica)) return true;
+    this.#giveUp(batch, blockingShard);
+    return false;
   }
 
   /**
@@ -263,14 +391,14 @@ export class Coordinator {
    * state machine returns the earlier result. If it is new, the state machine rejects it as blocked.
    */
   #giveUp(batch: CrossShardBatch, shard: number): void {
-    const { context, replica, writes } = this.#deps;
+    const { reject, replica, writes } = this.#deps;
     const { frame, pending } = batch;
     if (pending.releaseIfAbandoned()) return;
     if (shard === replica.groupId)
       writes.propose(frame, pending); // the result reports which keys are locked
     else
       this.#proposeBatch(batch, () =>
-        context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
+        reject(pending, new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
       );
   }
 
@@ -290,15 +418,11 @@ export class Coordinator {
   }
 
   /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
-  #proposeStep(step: TxnStep, onResult: (result: StepResult) => void = () => undefined): void {
+  #proposeStep(step: TxnStep, onResult?: (result: StepResult) => void): void {
     const { replica, writes } = this.#deps;
-    const pending = new PendingRequest(
-      stepRequester(onResult),
-      FRAME.write,
-      replica.groupId,
-      /* requestId */ 0,
-      /* deadline */ Number.POSITIVE_INFINITY,
-    );
+    const requester = internalRequester(FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
+    const deadline = Number.POSITIVE_INFINITY;
+    const pending = new PendingRequest(requester, FRAME.write, replica.groupId, /* requestId */ 0, deadline);
     pending.isTxnStep = true;
     writes.propose(encodeStep(replica.groupId, step), pending);
   }

@@ -1,15 +1,19 @@
-// The participant's side of cross-shard transactions (see transactions.ts for the steps). One shard, the coordinator,
-// executes a transaction, and every other shard that has some of its keys is a participant. A participant grants locks
-// in queue order, and later applies the transaction's writes and releases the locks. Each step arrives as a write
-// request from the coordinator, and goes through the participant's Raft log.
+// The participant's side of cross-shard transactions (see protocol.ts). A participant grants locks in queue order, and
+// later applies the transaction's writes and releases the locks. Each step arrives as a write request from the
+// coordinator, and goes through the participant's Raft log.
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, type DecodedCommand } from '../../proto/command-batch.js';
+import { FRAME } from '../../proto/frame.js';
 import { DECIDE_FLAG_WOUND, decodeLockRequests, decodeTxnPayloadHeader, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
+import { readResponse } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
-import { canPropose, type TxnDeps } from './deps.js';
-import { LockRequest } from './lock-queue.js';
-import { encodeStep, QUEUE_MOVING, readKeySetChunk, readStepResult, sendStep, stepTimeoutMs } from './steps.js';
+import type { WritePipeline } from '../write-pipeline.js';
+import { type LockQueue, LockRequest } from './lock-queue.js';
+import { readKeySetChunk } from './protocol.js';
+import { canPropose, encodeStep, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
 
 interface GrantedLock {
   readonly lockRequest: LockRequest;
@@ -20,7 +24,11 @@ interface GrantedLock {
 }
 
 export class Participant {
-  readonly #deps: TxnDeps;
+  readonly #replica: ReplicaHandle;
+  readonly #writes: WritePipeline;
+  readonly #lockQueue: LockQueue;
+  readonly #steps: StepSender;
+  readonly #clock: Clock;
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /** The granted locks by name (the lock's unique id as a string). */
   readonly #grantedLocks = new Map<string, GrantedLock>();
@@ -29,8 +37,12 @@ export class Participant {
   /** An index at or after the log entry of the most recent prepare step. */
   #lastPrepareIndex = 0;
 
-  constructor(deps: TxnDeps) {
-    this.#deps = deps;
+  constructor(replica: ReplicaHandle, writes: WritePipeline, lockQueue: LockQueue, steps: StepSender, clock: Clock) {
+    this.#replica = replica;
+    this.#writes = writes;
+    this.#lockQueue = lockQueue;
+    this.#steps = steps;
+    this.#clock = clock;
   }
 
   get isIdle(): boolean {
@@ -38,31 +50,30 @@ export class Participant {
   }
 
   get #arePreparesApplied(): boolean {
-    return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
+    return this.#unproposedPrepare === null && this.#replica.appliedIndex >= this.#lastPrepareIndex;
   }
 
   /** Handles a prepare step, which locks keys and returns their values (the read set). */
   prepare(pending: PendingRequest, { key, value, number: coordinator }: DecodedCommand): void {
-    const { context, lockQueue, replica } = this.#deps;
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
     const step = { kind: COMMAND.prepare, key: toLatin1(key), value: keys, number: coordinator };
-    const frame = encodeStep(replica.groupId, step);
+    const frame = encodeStep(this.#replica.groupId, step);
     const lockRequest = new LockRequest('lock', priority, decodeLockRequests(keys));
     this.#pendingPrepares.set(pending, lockRequest);
     pending.interceptReply = (response) => {
       // Observes the response, and returns false so that it is still sent. `readSet` is undefined if the step failed.
-      // `applier.target` is the highest index that may be applied, so it is at or after this step's entry.
-      const readSet = readKeySetChunk(readStepResult(response));
+      // `applyTarget` is the highest index that may be applied, so it is at or after this step's entry.
+      const readSet = readKeySetChunk(readStepResult(readResponse(response, FRAME.writeReply)));
       if (this.#pendingPrepares.delete(pending) && readSet !== undefined) {
-        this.#grantedLocks.set(readSet.name, { lockRequest, coordinator, index: replica.applier.target });
+        this.#grantedLocks.set(readSet.name, { lockRequest, coordinator, index: this.#replica.applyTarget });
         // The delay lets the coordinator receive the read set, and so the lock's name, before the wound request.
-        lockRequest.onWounded = () => context.clock.endOfTurn(() => this.#sendWoundIfNeeded(readSet.name));
+        lockRequest.onWounded = () => this.#clock.endOfTurn(() => this.#sendWoundIfNeeded(readSet.name));
         if (lockRequest.isWounded) lockRequest.onWounded();
-      } else lockQueue.remove(lockRequest);
+      } else this.#lockQueue.remove(lockRequest);
       return false;
     };
     lockRequest.onGranted = () => this.#propose(frame, pending);
-    if (lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
+    if (this.#lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
   }
 
   /** Asks the coordinator to give up the lock `name`, if an older request waits for it. */
@@ -70,7 +81,7 @@ export class Participant {
     const lock = this.#grantedLocks.get(name);
     if (lock === undefined || !lock.lockRequest.isWounded) return;
     const step = { kind: COMMAND.decide, flags: DECIDE_FLAG_WOUND, value: fromLatin1(name) };
-    sendStep(this.#deps.context, lock.coordinator, step, () => undefined);
+    this.#steps.send(lock.coordinator, step);
   }
 
   /**
@@ -78,9 +89,8 @@ export class Participant {
    * its requester.
    */
   #propose(frame: Uint8Array, pending: PendingRequest): void {
-    const { replica, writes } = this.#deps;
-    if (!canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
-    else if (writes.propose(frame, pending)) this.#unproposedPrepare = pending;
+    if (!canPropose(this.#replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
+    else if (this.#writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
   /**
@@ -91,20 +101,21 @@ export class Participant {
     const { name, count } = decodeTxnPayloadHeader(value);
     pending.interceptReply = (response) => {
       // `count` is the number of chunks that follow. A string result means that the step failed.
-      if (count === 0 && typeof readStepResult(response) !== 'string') this.#releaseLock(name);
+      if (count === 0 && typeof readStepResult(readResponse(response, FRAME.writeReply)) !== 'string')
+        this.#releaseLock(name);
       return false;
     };
-    this.#deps.replica.raiseRevision(number);
-    if (!this.#deps.writes.propose(frame, pending) || count > 0) return;
+    this.#replica.raiseRevision(number);
+    if (!this.#writes.propose(frame, pending) || count > 0) return;
     // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
     const lock = this.#grantedLocks.get(name);
-    if (lock !== undefined) this.#deps.lockQueue.unblockProposals(lock.lockRequest);
+    if (lock !== undefined) this.#lockQueue.unblockProposals(lock.lockRequest);
   }
 
   #releaseLock(name: string): void {
     const lock = this.#grantedLocks.get(name);
     this.#grantedLocks.delete(name);
-    if (lock !== undefined) this.#deps.lockQueue.remove(lock.lockRequest);
+    if (lock !== undefined) this.#lockQueue.remove(lock.lockRequest);
   }
 
   /**
@@ -122,13 +133,11 @@ export class Participant {
    * requests, which may have been lost.
    */
   sweep(openLocks: ReadonlyMap<string, unknown>): void {
-    const { context, replica } = this.#deps;
-    const { applied } = replica.applier;
     for (const [name, { index }] of this.#grantedLocks)
-      if (index <= applied && !openLocks.has(name)) this.#releaseLock(name);
+      if (index <= this.#replica.appliedIndex && !openLocks.has(name)) this.#releaseLock(name);
       else this.#sendWoundIfNeeded(name);
     // A timeout would not tell the coordinator that the queue moves, so respond early enough to arrive before it.
-    const expiresSoon = context.clock.now() + stepTimeoutMs(context) / 2;
+    const expiresSoon = this.#clock.now() + this.#steps.timeoutMs / 2;
     for (const [pending, { hasAdvanced, blockers }] of this.#pendingPrepares)
       if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
       else if (hasAdvanced && blockers.size > 0 && pending.deadline < expiresSoon) pending.fail(QUEUE_MOVING);
@@ -139,7 +148,7 @@ export class Participant {
     const prepares = [...this.#pendingPrepares];
     this.#pendingPrepares.clear();
     for (const [pending] of prepares) if (pending.dispatchState === 'queued') rejectLockConflict(pending);
-    for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
+    for (const [, lockRequest] of prepares) this.#lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
     this.#lastPrepareIndex = 0;
   }

@@ -1,100 +1,107 @@
-// Sends the two-phase commit steps of cross-shard transactions (see transactions.ts), and decodes their results. A step
-// is an internal write from this node to the Raft group of a shard. The *coordinator* is the shard that executes the
-// transaction, and the *participants* are its other shards. This file mentions three steps:
-//
-// - *prepare*: a participant locks its keys and returns their values, the *read set*.
-// - *decide*: the coordinator produces the *write set*, the transaction's changes to those keys.
-// - *resolve*: the participant applies the write set and unlocks the keys.
+// Sends the steps of cross-shard transactions (see protocol.ts), and decodes their results. A step is an internal write
+// from this node to the Raft group of a shard.
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
-import { decodeError } from '../../proto/connection-frames.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { COMMAND, encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
-import { decodeTxnPayloadHeader } from '../../proto/txn.js';
-import type { KvContext } from '../context.js';
-import type { Requester } from '../requester.js';
+import type { InternalClient, InternalResponse } from '../internal-client.js';
+import { advanceResolution, type Resolution, type StepResult, type TxnLock } from './protocol.js';
 
-/**
- * The fields of the step's command. `kind` is a value of `COMMAND` (proto/command-batch.ts), and determines the meaning
- * of the other fields.
- */
+/** The fields of the step's command. `kind` is a value of `COMMAND`, and determines the meaning of the others. */
 export interface TxnStep {
   readonly kind: number;
   readonly flags?: number;
   readonly key?: string;
   readonly value: Uint8Array;
-  /**
-   * The numeric argument, such as the coordinator's shard id (prepare) or which chunk of the write set to return
-   * (decide).
-   */
+  /** The coordinator's shard id (prepare), term (import) or revision (resolve), or the index of a chunk (decide). */
   readonly number?: number;
 }
-
-export interface StepOutput {
-  /** The revision (write sequence number) of the shard that ran the step. */
-  readonly revision: number;
-  /** A read set (prepare), a write set (decide), or the end of the shard's key range (resolve). */
-  readonly bytes: Uint8Array;
-}
-
-/**
- * `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied.
- * `queueMoving` is the refusal of a prepare step with `QUEUE_MOVING`.
- */
-export type StepResult = StepOutput | 'refused' | 'unknown' | 'queueMoving';
 
 /** The response to a prepare step that is about to time out in a lock queue that moves. Only nodes receive it. */
 export const QUEUE_MOVING = new EraftError('ERAFT_KEY_LOCKED', 'older transactions are still queued for the keys');
 
-/** Returns the timeout of a step. A transaction also keeps trying to lock the keys of one shard for this long. */
-export function stepTimeoutMs({ multiRaft }: KvContext): number {
-  return Math.max(1_000, multiRaft.electionTimeoutMs);
+export class StepSender {
+  readonly #client: InternalClient;
+  readonly #cluster: ClusterView;
+
+  constructor(client: InternalClient, cluster: ClusterView) {
+    this.#client = client;
+    this.#cluster = cluster;
+  }
+
+  /** The timeout of a step. A transaction also keeps trying to lock the keys of one shard for this long. */
+  get timeoutMs(): number {
+    return Math.max(1_000, this.#cluster.electionTimeoutMs);
+  }
+
+  /**
+   * How long a lock attempt waits in a lock queue. It is longer than a step's timeout, because each transaction ahead
+   * of it takes several round trips, and an attempt that fails loses all its locks.
+   */
+  get lockWaitMs(): number {
+    return 3 * this.timeoutMs;
+  }
+
+  /** Returns the shard that has `key`. Group 0, which never has a leader, stands for an unknown shard. */
+  groupOf(key: string): number {
+    return this.#cluster.shardMap.shardOf(key)?.group ?? 0;
+  }
+
+  /** Returns whether this node knows the group's leader. */
+  hasLeader(group: number): boolean {
+    return Boolean(this.#cluster.shardMap.find(group)?.leader || this.#cluster.find(group)?.leader);
+  }
+
+  /** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
+  send(group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
+    const frame = encodeStep(group, step);
+    const timeoutMs = step.kind === COMMAND.prepare ? this.lockWaitMs : this.timeoutMs;
+    stampRequest(frame, FRAME.write, /* requestId */ 0, timeoutMs, group);
+    this.#client.send(frame, FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
+  }
+
+  /** Runs a resolution from `current` to its end, by sending the step that each state waits for. */
+  resolve(lock: TxnLock, current: Resolution, onDone?: (isResolved: boolean) => void): void {
+    if (current.state === 'resolved' || current.state === 'failed') {
+      onDone?.(current.state === 'resolved');
+      return;
+    }
+    const advance = (result: StepResult): void => this.resolve(lock, advanceResolution(lock, current, result), onDone);
+    if (current.state === 'deciding') this.send(lock.coordinator, decideStep(lock, current.chunkIndex), advance);
+    else {
+      const { key, writeSet } = current;
+      const group = this.groupOf(key);
+      if (group === 0) advance('refused');
+      else this.send(group, { kind: COMMAND.resolve, key, value: writeSet.bytes, number: writeSet.revision }, advance);
+    }
+  }
 }
 
-/**
- * Returns how long a lock attempt waits in a lock queue. It is longer than a step's timeout, because each transaction
- * ahead of it takes several round trips, and an attempt that fails loses all its locks.
- */
-export function lockWaitMs(context: KvContext): number {
-  return 3 * stepTimeoutMs(context);
+/** Returns whether the replica leads and is not transferring its leadership, so that it may append to its log. */
+export function canPropose({ role, transferee, isStopped }: ReplicaHandle): boolean {
+  return role === 'leader' && transferee === 0 && !isStopped;
+}
+
+/** Builds the command that asks the coordinator for one chunk of the lock's write set. */
+export function decideStep({ name }: TxnLock, chunkIndex: number): TxnStep {
+  return { kind: COMMAND.decide, value: fromLatin1(name), number: chunkIndex };
 }
 
 export function encodeStep(group: number, { kind, key = '', ...fields }: TxnStep): Buffer {
   return encodeSingleCommand(group, kind, fromLatin1(key), fields);
 }
 
-/** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
-export function sendStep(
-  context: KvContext,
-  group: number,
-  step: TxnStep,
-  onResult: (result: StepResult) => void,
-  timeoutMs = stepTimeoutMs(context),
-): void {
-  const frame = encodeStep(group, step);
-  // Write the frame header.
-  stampRequest(frame, FRAME.write, /* requestId */ 0, timeoutMs, group);
-  context.submit(frame, stepRequester(onResult));
-}
-
-/**
- * Returns a requester (the receiver of a request's response) that passes the step's result to `onResult`. It ignores
- * `leader` frames, which only say who leads the group.
- */
-export function stepRequester(onResult: (result: StepResult) => void): Requester {
-  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(readStepResult(frame))) };
-}
-
-export function readStepResult(frame: Uint8Array): StepResult {
+export function readStepResult(response: InternalResponse): StepResult {
+  if (EraftError.is(response)) {
+    if (response.outcome !== 'not-applied') return 'unknown';
+    return response.message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
+  }
   try {
-    if (frame[0] === FRAME.error) {
-      const { outcome, message } = decodeError(frameBody(frame));
-      if (outcome !== 'not-applied') return 'unknown';
-      return message === QUEUE_MOVING.message ? 'queueMoving' : 'refused';
-    }
-    const reader = new ResultReader(frameBody(frame));
+    const reader = new ResultReader(response);
     // The batch must have been applied, and its only command (`next`) must have succeeded.
     if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)
       return 'refused';
@@ -102,23 +109,6 @@ export function readStepResult(frame: Uint8Array): StepResult {
     return reader.isValueOmitted ? 'unknown' : { revision: reader.revision, bytes: reader.copyValue() };
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends
-  }
-}
-
-/**
- * A read set, or one chunk of a write set, with the fields of its header. `name` is the id of the participant's lock.
- * `count` is the number of keys in a read set, or the number of chunks that follow in a write set.
- */
-export type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
-
-/**
- * Decodes the read set from a prepare step, or the write set from a decide step. Returns undefined if the step failed.
- */
-export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
-  try {
-    return typeof result === 'string' ? undefined : { ...result, ...decodeTxnPayloadHeader(result.bytes) };
-  } catch {
-    return undefined;
   }
 }
 

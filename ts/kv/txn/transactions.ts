@@ -1,20 +1,5 @@
-// Cross-shard transactions on the leader of one shard. They use two-phase commit, in which one shard, the coordinator,
-// executes the transaction. The other shards that have some of its keys are the participants. The steps are:
-//
-// 1. Prepare: a participant locks its keys and returns their values, the read set.
-// 2. Import: the coordinator writes the read set into its own log, followed by the transaction.
-// 3. Decide: the coordinator produces the changes to the locked keys, the write set. It is empty after an abort.
-// 4. Resolve: the participant applies the write set and unlocks the keys.
-// 5. Forget: the coordinator deletes its record of the lock.
-//
-// native/core/src/store/txn explains why each step is safe. The files here are:
-//
-// - coordinator.ts: the coordinator, which queues cross-shard batches and proposes them.
-// - lock-attempt.ts: acquires the locks for the coordinator.
-// - resolve.ts: delivers write sets and releases the locks.
-// - participant.ts: the participant, which grants locks.
-// - blocked-requests.ts: retries the requests that hit a locked key.
-// - lock-queue.ts: the lock wait queue.
+// Cross-shard transactions on the leader of one shard (protocol.ts explains the steps). Passes each request to the
+// shard's coordinator or participant, and resolves the locks that their transactions have abandoned.
 //
 // SAFETY: no key stays locked forever, whichever node fails.
 // Claim:   a lock is resolved soon after both its participant and its coordinator have a leader.
@@ -23,18 +8,23 @@
 // Tested:  test/scenarios/shards/transactions.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Random, Timer } from '../../base/clock.js';
+import type { EraftError } from '../../base/errors.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import { DECIDE_FLAG_WOUND, decodeBatchKind } from '../../proto/txn.js';
+import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
+import type { RequestBudget } from '../request-budget.js';
+import type { WritePipeline } from '../write-pipeline.js';
 import { BlockedRequests } from './blocked-requests.js';
 import { Coordinator } from './coordinator.js';
-import type { TxnDeps } from './deps.js';
 import { LockQueue } from './lock-queue.js';
 import { Participant, rejectLockConflict } from './participant.js';
-import { resolveLock, type TxnLock } from './resolve.js';
+import { RESOLUTION_START, type TxnLock } from './protocol.js';
+import type { StepSender } from './steps.js';
 
 /** The interval between checks for old locks. */
 const SWEEP_MS = 100;
@@ -46,8 +36,22 @@ const ORPHAN_AGE_MS = 400;
 /** A lock older than this is reported in the node's status, and makes blocked requests leave the queue early. */
 const STUCK_AGE_MS = 2_000;
 
+interface TransactionsDeps {
+  readonly replica: ReplicaHandle;
+  readonly writes: WritePipeline;
+  readonly stateMachine: StateMachine;
+  readonly steps: StepSender;
+  /** The node-wide limit on the number and total size of the requests that wait for locks. */
+  readonly lockWaitBudget: RequestBudget;
+  readonly clock: Clock;
+  readonly unixMs: () => number;
+  readonly random: Random;
+  readonly reroute: (frame: Uint8Array, pending: PendingRequest) => void;
+  readonly reject: (pending: PendingRequest, error: EraftError) => void;
+}
+
 export class Transactions {
-  readonly #deps: TxnDeps;
+  readonly #deps: TransactionsDeps;
   readonly #coordinator: Coordinator;
   readonly #participant: Participant;
   readonly #blockedRequests: BlockedRequests;
@@ -63,20 +67,19 @@ export class Transactions {
    */
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
-  constructor(deps: Omit<TxnDeps, 'lockQueue'>) {
-    const { wallClocks } = deps.context.multiRaft;
-    this.#deps = { ...deps, lockQueue: new LockQueue(deps.replica.groupId, () => wallClocks.now().earliest) };
-    this.#coordinator = new Coordinator(this.#deps);
-    this.#participant = new Participant(this.#deps);
-    this.#blockedRequests = new BlockedRequests(this.#deps);
+  constructor(deps: TransactionsDeps) {
+    const { replica, writes, steps, lockWaitBudget, clock, unixMs, random, reroute, reject } = deps;
+    const lockQueue = new LockQueue(replica.groupId, unixMs);
+    this.#deps = deps;
+    this.#coordinator = new Coordinator({ replica, writes, lockQueue, steps, clock, random, reroute, reject });
+    this.#participant = new Participant(replica, writes, lockQueue, steps, clock);
+    this.#blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, reroute);
   }
 
   /** The ids of the other shards that coordinate a lock which has been held in this shard for over `STUCK_AGE_MS`. */
   get blockingCoordinators(): number[] {
-    const { context, replica } = this.#deps;
-    const stuck = [...this.#openLocks.values()].filter(
-      ({ firstSeenAt }) => context.clock.now() - firstSeenAt > STUCK_AGE_MS,
-    );
+    const { clock, replica } = this.#deps;
+    const stuck = [...this.#openLocks.values()].filter(({ firstSeenAt }) => clock.now() - firstSeenAt > STUCK_AGE_MS);
     return [...new Set(stuck.map(({ lock }) => lock.coordinator))].filter(
       (coordinator) => coordinator !== replica.groupId,
     );
@@ -94,10 +97,11 @@ export class Transactions {
       this.#deps.writes.propose(frame, pending);
       return;
     }
-    this.#lastActiveAt = this.#deps.context.clock.now();
+    this.#lastActiveAt = this.#deps.clock.now();
     this.#scheduleSweep();
-    if (kind === 'crossShard') this.#coordinator.enqueue(frame, pending);
-    else this.#handleStep(frame, pending);
+    if (kind === 'txnStep') this.#handleStep(frame, pending);
+    else if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) > 0)
+      this.#coordinator.enqueue(frame, pending);
   }
 
   /** Handles a step of the two-phase commit that another shard has sent. */
@@ -140,9 +144,9 @@ export class Transactions {
    * soon as it is *established*: it has applied the entries of all earlier terms.
    */
   onApplied(): void {
-    const { isEstablishedLeader, raft } = this.#deps.replica;
-    if (!isEstablishedLeader || this.#recoveredTerm === raft.term) return;
-    this.#recoveredTerm = raft.term;
+    const { isEstablishedLeader, term } = this.#deps.replica;
+    if (!isEstablishedLeader || this.#recoveredTerm === term) return;
+    this.#recoveredTerm = term;
     this.#sweep(/* graceMs */ 0);
   }
 
@@ -158,7 +162,7 @@ export class Transactions {
   }
 
   #scheduleSweep(): void {
-    this.#sweepTimer ??= this.#deps.context.clock.after(SWEEP_MS, () => {
+    this.#sweepTimer ??= this.#deps.clock.after(SWEEP_MS, () => {
       this.#sweepTimer = null;
       this.#sweep(ORPHAN_AGE_MS);
     });
@@ -170,10 +174,10 @@ export class Transactions {
    * @param graceMs - How long to wait before resolving a lock that is seen for the first time.
    */
   #sweep(graceMs: number): void {
-    const { context, replica } = this.#deps;
+    const { clock, replica, stateMachine } = this.#deps;
     if (!replica.isEstablishedLeader || replica.isStopped) return;
-    const now = context.clock.now();
-    const locks = context.stateMachine.transactionLocks(replica.groupId).map(({ name, coordinator, first, last }) => ({
+    const now = clock.now();
+    const locks = stateMachine.transactionLocks(replica.groupId).map(({ name, coordinator, first, last }) => ({
       name: toLatin1(name),
       coordinator,
       firstKey: toLatin1(first),
@@ -197,15 +201,15 @@ export class Transactions {
 
   #resolve(tracked: { readonly lock: TxnLock; resolveAt: number }): void {
     const { lock } = tracked;
-    const { context, replica } = this.#deps;
+    const { clock, replica, steps } = this.#deps;
     const isCoordinator = lock.coordinator === replica.groupId;
     // Resolving starts with a decide step in the coordinator's log. While the participant has no leader, wait instead
     // of filling that log with retries.
-    if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
+    if (isCoordinator && !steps.hasLeader(steps.groupOf(lock.firstKey))) return;
     tracked.resolveAt = Number.POSITIVE_INFINITY;
-    resolveLock(context, lock, (isResolved) => {
+    steps.resolve(lock, RESOLUTION_START, (isResolved) => {
       // A resolved lock stays listed until its removal is applied, so wait before resolving it again.
-      tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
+      tracked.resolveAt = clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
       // A split may have spread the lock's keys over several shards. Only the coordinator resolves it on all of them,
       // so only it may forget the lock.
       if (isResolved && isCoordinator) this.#coordinator.onResolved(lock);

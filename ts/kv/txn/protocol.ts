@@ -1,0 +1,256 @@
+// The protocol of cross-shard transactions, as two state machines without I/O or clocks. It is two-phase commit, in
+// which one shard, the coordinator, executes the transaction. The other shards that have some of its keys are the
+// participants. Each *step* is a command in the log of one shard:
+//
+// 1. Prepare: a participant locks its keys and returns their values, the read set.
+// 2. Import: the coordinator writes the read set into its own log, followed by the transaction.
+// 3. Decide: the coordinator produces the changes to the locked keys, the write set. It is empty after an abort.
+// 4. Resolve: the participant applies the write set and unlocks the keys.
+// 5. Forget: the coordinator deletes its record of the lock.
+//
+// `LockAttempt` leads up to the first decide step, and `advanceResolution` continues from there for each lock. They are
+// separate because any leader may have to resolve a lock whose attempt was lost in a crash. docs/design-shards.md has
+// their transition tables, and native/core/src/store/txn explains why each step is safe.
+
+import { toLatin1 } from '../../base/bytes.js';
+import { MiB } from '../../base/limits.js';
+import { decodeTxnPayloadHeader, emptyWriteSet } from '../../proto/txn.js';
+
+/**
+ * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
+ * values are not executed.
+ */
+const READ_SET_BYTES_MAX = 32 * MiB;
+
+interface StepOutput {
+  /** The revision (write sequence number) of the shard that ran the step. */
+  readonly revision: number;
+  /** A read set (prepare), a write set (decide), or the end of the shard's key range (resolve). */
+  readonly bytes: Uint8Array;
+}
+
+/**
+ * `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied.
+ * `queueMoving` refuses a lock request that only ran out of time while older transactions took their turns.
+ */
+export type StepResult = StepOutput | 'refused' | 'unknown' | 'queueMoving';
+
+/**
+ * A read set, or one chunk of a write set, with the fields of its header. `name` is the id of the participant's lock.
+ * `count` is the number of keys in a read set, or the number of chunks that follow in a write set.
+ */
+type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
+
+/** Decodes the result of a prepare or decide step. Returns undefined if the step failed. */
+export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
+  try {
+    return typeof result === 'string' ? undefined : { ...result, ...decodeTxnPayloadHeader(result.bytes) };
+  } catch {
+    return undefined;
+  }
+}
+
+export interface TxnLock {
+  /** The lock's unique id. Like the keys below, it is a Latin-1 string with one character per byte. */
+  readonly name: string;
+  /** The id of the shard that executes the transaction. */
+  readonly coordinator: number;
+  /** The smallest locked key. `lastKey` is the largest. */
+  readonly firstKey: string;
+  readonly lastKey: string;
+}
+
+/** A lock that a participant has granted, with its read set. */
+export type PreparedLock = TxnLock & KeySetChunk;
+
+/** `group` is the shard whose keys the event concerns. */
+export type AttemptEvent =
+  | { type: 'start' }
+  | { type: 'prepared'; group: number; result: StepResult }
+  | { type: 'lockedLocally' | 'wounded'; group: number }
+  | { type: 'failed'; group: number; isQueueMoving?: boolean };
+
+/** `Coordinator.#perform` carries these out. The *local* keys are those in the coordinator's own shard. */
+export type AttemptEffect =
+  | { type: 'lockLocal'; keys: readonly string[] }
+  | { type: 'prepare'; group: number; keys: readonly string[]; mayReadValues: boolean }
+  | { type: 'import' | 'decide' | 'abort'; lock: PreparedLock }
+  | { type: 'forgetResolved' | 'execute' | 'unlockLocal' }
+  | { type: 'retry'; group: number; isQueueMoving: boolean };
+
+/** The transaction's keys in one shard. */
+interface ShardKeys {
+  readonly group: number;
+  readonly keys: string[];
+  /** The keys of the latest prepare step. It may lock only the first few, and further steps then lock the remainder. */
+  requestedKeys: string[];
+  readonly locks: PreparedLock[];
+  /** A `released` shard has given up its locks, and also gives up that of a prepare step that is still outstanding. */
+  state: 'waiting' | 'locked' | 'released';
+}
+
+// SAFETY: a participant whose lock has been held for too long asks the coordinator for the outcome, with a decide step.
+// If the lock's read set has not been imported, that step aborts the lock. The read set must not be imported
+// afterwards.
+// Claim:   in the coordinator's log, no import takes effect after a decide step for the same lock.
+// Why:     only this attempt receives the read set, and imports it only in the term in which the attempt began
+//          (`Coordinator.#dispatch`). A decide step from an earlier term was proposed before this attempt began, so it
+//          cannot be for this lock. A decide step in this term goes through `requestAbort`, which either rejects the
+//          step or causes the read set to be dropped.
+// Tested:  test/kv/txn-protocol.test.ts, test/scenarios/shards/transactions.test.ts
+/**
+ * One attempt to lock a transaction's keys and propose it. It queues in all shards at once. If an older request needs
+ * one of its locks, it is *wounded*: it releases its keys in that shard and queues for them again (see lock-queue.ts).
+ */
+export class LockAttempt {
+  #state: 'locking' | 'proposed' | 'failed' = 'locking';
+  readonly #coordinator: number;
+  readonly #shards: ShardKeys[] = [];
+  /** The lock names passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
+  readonly #abortRequestedLocks = new Set<string>();
+  #readSetBytes = 0;
+
+  /** @param keysByGroup - The sorted keys in each shard. */
+  constructor(coordinator: number, keysByGroup: ReadonlyMap<number, string[]>) {
+    this.#coordinator = coordinator;
+    for (const [group, keys] of keysByGroup)
+      this.#shards.push({ group, keys, requestedKeys: keys, locks: [], state: 'waiting' });
+  }
+
+  get state(): 'locking' | 'proposed' | 'failed' {
+    return this.#state;
+  }
+
+  /** Returns the effects of `event`. The caller must perform all of them, in order, before the next event. */
+  step(event: AttemptEvent): AttemptEffect[] {
+    // A prepare step cannot be withdrawn, so it may grant a lock even after the attempt has ended.
+    if (this.#state !== 'locking' && event.type !== 'prepared') return [];
+    switch (event.type) {
+      case 'start':
+        return this.#shards.flatMap((shard) => this.#request(shard)).concat(this.#proposeIfLocked());
+      case 'prepared':
+        return this.#onPrepared(this.#shard(event.group), event.result);
+      case 'lockedLocally':
+        this.#shard(event.group).state = 'locked';
+        return this.#proposeIfLocked();
+      case 'wounded':
+        return this.#onWounded(this.#shard(event.group));
+      case 'failed':
+        return this.#fail(event.group, event.isQueueMoving === true);
+    }
+  }
+
+  /**
+   * The steps below usually share one log entry. It is also safe if only the first few of them commit, because the next
+   * leader resolves every imported lock.
+   */
+  #proposeIfLocked(): AttemptEffect[] {
+    if (this.#shards.some(({ state }) => state !== 'locked')) return [];
+    this.#state = 'proposed';
+    const locks = this.#shards.flatMap((shard) => shard.locks.splice(0));
+    return [
+      { type: 'forgetResolved' }, // the last step of earlier transactions
+      ...locks.map((lock) => ({ type: 'import', lock }) as const),
+      { type: 'execute' },
+      ...locks.map((lock) => ({ type: 'decide', lock }) as const), // continues in `advanceResolution`
+      { type: 'unlockLocal' },
+    ];
+  }
+
+  #onPrepared(shard: ShardKeys, result: StepResult): AttemptEffect[] {
+    const readSet = readKeySetChunk(result);
+    if (readSet === undefined || this.#abortRequestedLocks.has(readSet.name))
+      return shard.state === 'released' ? this.#request(shard) : this.#fail(shard.group, result === 'queueMoving');
+    const { requestedKeys } = shard;
+    const [firstKey = ''] = requestedKeys;
+    const lastKey = requestedKeys[readSet.count - 1] ?? firstKey;
+    const lock = { ...readSet, coordinator: this.#coordinator, firstKey, lastKey };
+    if (shard.state === 'released') return [{ type: 'abort', lock }, ...this.#request(shard)];
+    shard.locks.push(lock);
+    this.#readSetBytes += lock.bytes.length;
+    if (readSet.count < requestedKeys.length) return this.#request(shard, requestedKeys.slice(readSet.count));
+    shard.state = 'locked';
+    return this.#proposeIfLocked();
+  }
+
+  #onWounded(shard: ShardKeys): AttemptEffect[] {
+    // If a prepare step for further keys is outstanding, its lock would make a new one fail. So wait for its result.
+    if (shard.state !== 'locked' && shard.group !== this.#coordinator) return this.#release(shard);
+    return [...this.#release(shard), ...this.#request(shard)];
+  }
+
+  #fail(group: number, isQueueMoving: boolean): AttemptEffect[] {
+    this.#state = 'failed';
+    return [...this.#shards.flatMap((shard) => this.#release(shard)), { type: 'retry', group, isQueueMoving }];
+  }
+
+  #request(shard: ShardKeys, keys = shard.keys): AttemptEffect[] {
+    if (this.#state !== 'locking') return [];
+    shard.state = 'waiting';
+    shard.requestedKeys = keys;
+    if (shard.group === this.#coordinator) return [{ type: 'lockLocal', keys }];
+    return [{ type: 'prepare', group: shard.group, keys, mayReadValues: this.#readSetBytes < READ_SET_BYTES_MAX }];
+  }
+
+  #release(shard: ShardKeys): AttemptEffect[] {
+    shard.state = 'released';
+    if (shard.group === this.#coordinator) return [{ type: 'unlockLocal' }];
+    for (const { bytes } of shard.locks) this.#readSetBytes -= bytes.length;
+    return shard.locks.splice(0).map((lock) => ({ type: 'abort', lock }));
+  }
+
+  #shard(group: number): ShardKeys {
+    const shard = this.#shards.find((candidate) => candidate.group === group);
+    if (shard === undefined) throw new Error(`the transaction has no keys in shard ${group}`);
+    return shard;
+  }
+
+  /** Returns the participant that granted the lock `name`, if this attempt holds that lock. */
+  participantOf(name: string): number | undefined {
+    return this.#shards.find(({ locks }) => locks.some((lock) => lock.name === name))?.group;
+  }
+
+  /** Handles a participant's request to abort the lock `name`. Returns false if this attempt is about to use it. */
+  requestAbort(name: string): boolean {
+    this.#abortRequestedLocks.add(name);
+    return this.participantOf(name) === undefined;
+  }
+}
+
+/**
+ * The progress of resolving one lock, which any node may do, at any time and more than once. `deciding` waits for a
+ * decide step to fetch a chunk of the write set. `resolving` waits for a resolve step to deliver it to the shard that
+ * now has `key`. After `failed`, the leader of a shard that still has the lock starts again later.
+ */
+export type Resolution = OpenResolution | { state: 'resolved' } | { state: 'failed' };
+type OpenResolution =
+  | { state: 'deciding'; chunkIndex: number }
+  | { state: 'resolving'; chunkIndex: number; writeSet: KeySetChunk; key: string };
+
+export const RESOLUTION_START = { state: 'deciding', chunkIndex: 0 } as const;
+
+/** Starts with an empty write set. Only valid if the coordinator has not imported the lock, and never will. */
+export function abortResolution({ name, firstKey }: TxnLock): Resolution {
+  const writeSet = { name, count: 0, revision: 0, bytes: emptyWriteSet(name) };
+  return { state: 'resolving', chunkIndex: 0, writeSet, key: firstKey };
+}
+
+// SAFETY: a coordinator deletes its record of a lock only after all the lock's keys are resolved.
+// Claim:   `resolved` means that every shard with a key between `firstKey` and `lastKey` has committed every chunk.
+// Why:     a shard accepts a resolve step only if it has the key that the step names. It returns the end of its range
+//          as of that log entry, and the next resolve step names that end key. So if the shard split before the step,
+//          the next step reaches the new shard. If it splits after the step, the new shard inherits the applied writes.
+// Tested:  test/kv/txn-protocol.test.ts, test/scenarios/shards/transactions.test.ts
+/** Returns the next state, given the result of the step that `current` waits for. */
+export function advanceResolution(lock: TxnLock, current: OpenResolution, result: StepResult): Resolution {
+  if (typeof result === 'string') return { state: 'failed' };
+  const { chunkIndex } = current;
+  if (current.state === 'deciding') {
+    const writeSet = readKeySetChunk(result);
+    if (writeSet === undefined) return { state: 'failed' };
+    return { state: 'resolving', chunkIndex, writeSet, key: lock.firstKey };
+  }
+  const shardEnd = toLatin1(result.bytes); // empty means unbounded
+  if (shardEnd !== '' && shardEnd <= lock.lastKey) return { ...current, key: shardEnd };
+  return current.writeSet.count > 0 ? { state: 'deciding', chunkIndex: chunkIndex + 1 } : { state: 'resolved' };
+}
