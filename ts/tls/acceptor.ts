@@ -4,10 +4,23 @@
 import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
-import type { Timer } from '../base/clock.js';
+import type { Clock, Timer } from '../base/clock.js';
+import type { Logger } from '../base/logger.js';
+import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
-import type { TlsContext } from './tls.js';
+
+/** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
+export type ReloadListener = (caRemoved: boolean) => void;
+
+/** The certificates and the admission policy that all acceptors of a node share. */
+export interface TlsCredentialSource {
+  readonly credentials: TlsCredentials;
+  readonly options: { readonly ca?: unknown; readonly requireClientCert?: boolean | undefined };
+  readonly isOptional: boolean;
+  plainConnections: number;
+  watch(onReload: ReloadListener): () => void;
+}
 
 export interface TlsAcceptorOptions {
   readonly accepts: 'nodes' | 'clients';
@@ -47,7 +60,9 @@ const TLS_REQUIRED_MESSAGES = {
  * The TLS termination of one listener. The listener remains responsible for limiting the total number of connections.
  */
 export class TlsAcceptor {
-  readonly #tls: TlsContext;
+  readonly #tls: TlsCredentialSource;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
   readonly #options: TlsAcceptorOptions;
   readonly #server: Server;
   /** Keyed by `connectionKey`, oldest first. */
@@ -56,8 +71,10 @@ export class TlsAcceptor {
   readonly #stopWatching: () => void;
   #loggedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(tls: TlsContext, options: TlsAcceptorOptions) {
+  constructor(tls: TlsCredentialSource, clock: Clock, logger: Logger, options: TlsAcceptorOptions) {
     this.#tls = tls;
+    this.#clock = clock;
+    this.#logger = logger;
     this.#options = options;
     // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
     const requestCert = tls.options.ca !== undefined;
@@ -78,7 +95,7 @@ export class TlsAcceptor {
   accept(socket: Socket): void {
     const key = connectionKey(socket);
     const drop = (): void => void socket.destroy();
-    const timer = this.#tls.clock.after(PENDING_TIMEOUT_MS, drop);
+    const timer = this.#clock.after(PENDING_TIMEOUT_MS, drop);
     // An earlier connection from the same address was reset, but is still open here.
     this.#pending.get(key)?.socket.destroy();
     this.#pending.set(key, { socket, timer, allowHalfOpen: socket.allowHalfOpen });
@@ -170,10 +187,9 @@ export class TlsAcceptor {
    */
   #reject(socket: Socket, reason: string): void {
     socket.resume().end(this.#options.encodeRejection(reason));
-    const { clock, logger } = this.#tls;
-    if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS) return;
-    this.#loggedAt = clock.now();
-    logger.warn('rejected a connection', {
+    if (this.#clock.now() - this.#loggedAt < LOG_INTERVAL_MS) return;
+    this.#loggedAt = this.#clock.now();
+    this.#logger.warn('rejected a connection', {
       code: 'ERAFT_TLS',
       from: socket.remoteAddress,
       port: socket.localPort,

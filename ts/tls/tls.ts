@@ -11,7 +11,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import { TlsAcceptor, type TlsAcceptorOptions } from './acceptor.js';
+import { type ReloadListener, TlsAcceptor, type TlsAcceptorOptions, type TlsCredentialSource } from './acceptor.js';
 import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
 import { findDroppedHosts } from './hosts.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
@@ -33,11 +33,8 @@ export interface TlsDeps {
   readonly logger: Logger;
 }
 
-/** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
-export type ReloadListener = (caRemoved: boolean) => void;
-
 /** The current certificate and trusted CAs of a node or client. They are reloaded when their files change. */
-export class TlsContext {
+export class TlsContext implements TlsCredentialSource {
   readonly options: AnyTlsOptions;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -116,7 +113,7 @@ export class TlsContext {
 
   /** Creates the acceptor for one listener. Close it together with the listener. */
   createAcceptor(options: TlsAcceptorOptions): TlsAcceptor {
-    return new TlsAcceptor(this, options);
+    return new TlsAcceptor(this, this.clock, this.logger, options);
   }
 
   #schedulePoll(): void {
