@@ -6,11 +6,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
-import { COMMANDS } from '../../ts/server/redis/dispatch.js';
 import { LruCache } from '../../ts/server/redis/lru-cache.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../support/redis.js';
+import { COMMANDS } from '../support/redis-commands.js';
 import { readText } from '../support/sources.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -67,7 +67,7 @@ redisTest(
     // check that this wording is still in use.
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
-    for (const [name, { arity, replicated }] of COMMANDS) {
+    for (const [name, { arity, replicated }] of Object.entries(COMMANDS)) {
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
       // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
       // Redis, the arity includes the name, and a negative arity is a minimum.

@@ -3,10 +3,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import { lookUpCommand, orderingFor } from '../../ts/server/redis/dispatch.js';
+import { Dispatcher, dispatch } from '../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../ts/server/redis/pipelined-reads.js';
 import { Transaction } from '../../ts/server/redis/transaction.js';
 import { redisTest } from '../support/redis.js';
+import { COMMANDS } from '../support/redis-commands.js';
 
 const PIPELINES = [
   'mget a z; get a',
@@ -41,15 +42,17 @@ redisTest('pipelined reads never go back in time, on one shard or on several', a
 });
 
 test('on a split store, read-only scripts and transactions run one at a time', () => {
-  const orderingOf = (name: string, ...queuedNames: string[]) => {
-    const transaction = new Transaction({ connection: { trackMemory: () => undefined } } as never);
-    if (queuedNames.length > 0) transaction.open();
-    for (const queued of queuedNames) transaction.add(lookUpCommand([Buffer.from(queued)]).command as never, []);
-    const session = { transaction, context: { store: {}, service: { shardCount: 2 } } };
-    return orderingFor(session as never, lookUpCommand([Buffer.from(name)]), /* isBetweenWrites */ false);
+  const dispatcher = new Dispatcher(COMMANDS, { shardCount: 2 } as never);
+  const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
+  const orderingOf = (name: string, ...queuedLines: string[]) => {
+    const transaction = new Transaction({} as never, () => undefined);
+    const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
+    if (queuedLines.length > 0) transaction.open();
+    for (const line of queuedLines) dispatch(session, parse(line), /* ordering */ undefined);
+    return dispatcher.orderingFor(session, parse(name), /* isBetweenWrites */ false);
   };
-  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get', 'ttl')], ['exclusive', 'exclusive']);
-  assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get', 'set')], ['write', 'write']);
+  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['exclusive', 'exclusive']);
+  assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);
 });
 
 /** Runs one command per string, whose characters are its keys. Returns the outcomes and the keys of each `getMany`. */

@@ -6,7 +6,7 @@ import type { Clock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { FairShare, SCRIPT_WORK_MAX } from '../../ts/kv/auth/quota.js';
 import { type Execution, ScriptQueues } from '../../ts/server/redis/script-queue.js';
-import { SCRIPT_COMMANDS } from '../../ts/server/redis/scripts.js';
+import { scriptCommands } from '../../ts/server/redis/scripts.js';
 
 interface Result {
   readonly work: number;
@@ -120,8 +120,8 @@ test('a waiting script is not submitted after its deadline, or after its connect
 
 test('SCRIPT LOAD is queued like EVAL, because compiling can use up a whole budget', () => {
   const aclScope = { read: [], write: [] };
-  const session = { caller: { aclScope }, context: { scripts: { add: () => undefined } } };
+  const session = { caller: { aclScope } };
   const args = ['script', 'load', 'return 1'].map((arg) => Buffer.from(arg));
   // A session queues the commands that have an `aclScope`.
-  assert.equal(SCRIPT_COMMANDS['script|load']?.replicated?.(session as never, args).aclScope, aclScope);
+  assert.equal(scriptCommands()['script|load']?.replicated?.(session as never, args).aclScope, aclScope);
 });

@@ -12,8 +12,8 @@ import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../../bench/lib/competitors.js';
 import { Workspace } from '../../../bench/lib/workspace.js';
 import { Store } from '../../../ts/index.js';
-import { COMMANDS } from '../../../ts/server/redis/dispatch.js';
 import { freePort } from '../../support/ports.js';
+import { COMMANDS } from '../../support/redis-commands.js';
 import { readText } from '../../support/sources.js';
 import { DIFFERENCES } from './differences.js';
 
@@ -62,7 +62,7 @@ function copyTestsWithFilter(source: string, directory: string): void {
   // A subcommand is named `config|get` in `COMMANDS`, and config-get.json in the Redis sources. Both become `config
   // get`.
   const supportedCommands = new Set(
-    [...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]),
+    Object.keys(COMMANDS).flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]),
   );
   const redisCommands = readdirSync(join(source, 'src/commands')).map((file) =>
     file.replace('.json', '').replace('-', ' '),

@@ -6,6 +6,7 @@ import { equalBytes } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
+import type { Caller } from '../../kv/auth/access-control.js';
 import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
@@ -13,13 +14,31 @@ import { ChangeFeed } from './change-feed.js';
 import { literalPrefix, matchesGlob } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
-import { bulk, push, throwRedisError } from './replies.js';
-import type { RedisStats } from './service.js';
-import type { RedisContext, Session } from './session.js';
+import { bulk, push, type Reply, throwRedisError } from './replies.js';
+import type { RedisService, RedisStats } from './service.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 export type SubscriptionKind = 'channel' | 'pattern';
+
+/** A client's session, as the broker sees it. */
+export interface Subscriber {
+  readonly caller: Caller | undefined;
+  readonly resp3: boolean;
+  readonly subscribed: Readonly<Record<SubscriptionKind, KeyedMap<string, true>>>;
+  readonly subscriptions: number;
+  readonly connection: SubscriberConnection;
+}
+
+export interface SubscriberConnection {
+  readonly isClosed: boolean;
+  /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
+  push(message: Reply): void;
+  /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
+  trackMemory(bytes: number): void;
+  /** Closes the connection after replying to the commands in flight. */
+  end(): void;
+}
 
 /** Limited, because every message is matched against all patterns. */
 const PATTERNS_MAX = 4_096;
@@ -38,7 +57,7 @@ export const SENTINEL_CHANNELS =
  * that shard, so messages up to that revision predate the subscription. They are not delivered, even if this node
  * receives them later.
  */
-type Subscribers = Map<Session, number>;
+type Subscribers = Map<Subscriber, number>;
 
 /** Returns true if a subscription to `name` can receive keyspace notifications. */
 export function mayMatchKeyspaceEvents(kind: SubscriptionKind, name: string): boolean {
@@ -62,13 +81,7 @@ export class Broker {
     pattern: new KeyedMap<string, Subscribers>(),
   };
 
-  constructor({
-    service,
-    store,
-    stats,
-    timeSlicer,
-    logger,
-  }: Pick<RedisContext, 'service' | 'store' | 'stats' | 'timeSlicer' | 'logger'>) {
+  constructor(service: RedisService, store: RedisStore, stats: RedisStats, timeSlicer: TimeSlicer, logger: Logger) {
     this.#timeSlicer = timeSlicer;
     this.#store = store;
     this.#stats = stats;
@@ -115,7 +128,7 @@ export class Broker {
    * @returns The session's subscription count after each name.
    */
   async subscribe(
-    session: Session,
+    session: Subscriber,
     kind: SubscriptionKind,
     names: readonly string[],
     previousCommands: Promise<unknown>,
@@ -143,14 +156,14 @@ export class Broker {
   }
 
   /** Throws if the new patterns among `names` exceed the node's limit, or the user's fair share of it. */
-  #checkPatternLimit({ caller }: Session, names: readonly string[]): void {
+  #checkPatternLimit({ caller }: Subscriber, names: readonly string[]): void {
     const { pattern: patterns } = this.#subscribers;
     const added = names.filter((name) => !patterns.has(name)).length;
     const free = PATTERNS_MAX - patterns.size - added;
     if (free < 0)
       throwRedisError(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
     if (added === 0 || caller?.fairShare === undefined || free >= requiredReserveFor(PATTERNS_MAX - free)) return;
-    const isOwn = ([session]: [Session, number]): boolean => session.caller?.name === caller.name;
+    const isOwn = ([session]: [Subscriber, number]): boolean => session.caller?.name === caller.name;
     const held = [...patterns].filter(([, subscribers]) => [...subscribers].some(isOwn)).length;
     if (free < requiredReserveFor(held + added))
       throwRedisError(
@@ -158,7 +171,7 @@ export class Broker {
       );
   }
 
-  #add(session: Session, kind: SubscriptionKind, name: string, sinceRevision: number): number {
+  #add(session: Subscriber, kind: SubscriptionKind, name: string, sinceRevision: number): number {
     if (!session.subscribed[kind].has(name) && !session.connection.isClosed) {
       const byName = this.#subscribers[kind];
       byName.set(name, (byName.get(name) ?? new Map()).set(session, sinceRevision));
@@ -171,7 +184,7 @@ export class Broker {
     return session.subscriptions;
   }
 
-  unsubscribe(session: Session, kind: SubscriptionKind, name: string): void {
+  unsubscribe(session: Subscriber, kind: SubscriptionKind, name: string): void {
     if (!session.subscribed[kind].delete(name)) return;
     const subscribers = this.#subscribers[kind].get(name);
     subscribers?.delete(session);
@@ -182,7 +195,7 @@ export class Broker {
     session.connection.trackMemory(-SUBSCRIPTION_BYTES - name.length);
   }
 
-  unsubscribeAll(session: Session): void {
+  unsubscribeAll(session: Subscriber): void {
     for (const kind of ['channel', 'pattern'] as const)
       for (const [name] of session.subscribed[kind]) this.unsubscribe(session, kind, name);
   }

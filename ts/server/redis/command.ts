@@ -1,6 +1,7 @@
 // The definition of a Redis command in the command table.
-import { type AclScope, ALL_KEYS, type Permission } from '../../kv/auth/access-control.js';
-import type { Reply, ReplyOrPromise } from './replies.js';
+import { ALL_KEYS, type Permission } from '../../kv/auth/access-control.js';
+import type { ReplicatedCommand } from './replicated-command.js';
+import type { ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
@@ -9,16 +10,6 @@ import type { Session } from './session.js';
  * `exclusive` command never runs concurrently with another.
  */
 export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive';
-
-/** A command in the form that the replicated state machine executes, after it is committed in the Raft log. */
-export interface ReplicatedCommand {
-  readonly args: Args;
-  readonly keys: Args;
-  /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
-  readonly aclScope?: AclScope | undefined;
-  /** Transforms a successful reply on this node before it is sent. */
-  readonly postProcess?: (reply: Reply) => ReplyOrPromise;
-}
 
 export interface Command {
   /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
@@ -56,9 +47,4 @@ export const requireWriteAll = (): Permission[] => [{ right: 'write', keys: ALL_
 
 export function argAt(args: Args, index: number): Buffer {
   return args[index] ?? Buffer.alloc(0);
-}
-
-/** Applies the command's `postProcess` function, unless the reply is an error (which starts with `-` in RESP). */
-export function postProcessReply({ postProcess }: ReplicatedCommand, reply: Reply = ''): ReplyOrPromise {
-  return postProcess === undefined || reply.startsWith('-') ? reply : postProcess(reply);
 }

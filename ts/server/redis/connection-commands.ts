@@ -1,8 +1,9 @@
-// Connection and server commands, such as HELLO, AUTH, CLIENT, CONFIG and INFO.
+// Connection and server commands, such as HELLO, AUTH, MULTI, CLIENT, CONFIG and INFO.
 import { VERSION } from '../../base/version.js';
-import { ADMIN, OBSERVE } from '../../kv/auth/access-control.js';
+import { ADMIN, keyPermission, OBSERVE } from '../../kv/auth/access-control.js';
 import type { Command, Commands } from './command.js';
 import { matchesGlob, validatePattern } from './glob.js';
+import type { KeyspaceEvents } from './keyspace-events.js';
 import {
   array,
   bulk,
@@ -19,6 +20,7 @@ import {
   toByteString,
 } from './replies.js';
 import type { Args } from './request-reader.js';
+import type { RedisService, RedisStats } from './service.js';
 import type { Session } from './session.js';
 
 /** The version reported to clients, which use it to decide which commands they can send. */
@@ -109,8 +111,7 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
  * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
  * may read metrics (OBSERVE).
  */
-function info(session: Session, args: Args): Reply {
-  const { stats, service } = session.context;
+function info(session: Session, args: Args, stats: RedisStats, nodeId: number): Reply {
   const statsSections = {
     Clients: { connected_clients: stats.connections, blocked_clients: 0 },
     Memory: { used_memory: process.memoryUsage.rss(), maxmemory: 0, maxmemory_policy: 'noeviction' },
@@ -126,7 +127,7 @@ function info(session: Session, args: Args): Reply {
       redis_mode: 'standalone',
       arch_bits: 64,
       eraft_version: VERSION,
-      eraft_node: service.nodeId,
+      eraft_node: nodeId,
     },
     ...(session.caller?.isPermitted(OBSERVE) ? statsSections : {}),
     Persistence: { loading: 0, aof_enabled: 1 },
@@ -157,27 +158,25 @@ function clientInfoLine({ id, connection, clientInfo, subscribed, resp3 }: Sessi
     .join(' ')}\n`;
 }
 
-function clientKill({ context }: Session, args: Args): Reply {
+function clientKill(sessions: readonly Session[], args: Args): Reply {
   const [filter, value] = [lowerCaseArg(args[2]), lowerCaseArg(args[3])];
   if (filter !== 'id' && filter !== 'addr') throwRedisError(SYNTAX_ERROR);
-  const found = [...context.sessions].filter(
-    ({ id, connection }) => value === (filter === 'id' ? String(id) : connection.address),
-  );
+  const found = sessions.filter(({ id, connection }) => value === (filter === 'id' ? String(id) : connection.address));
   for (const { connection } of found) connection.end();
   return integer(found.length);
 }
 
-function configGet({ context, resp3 }: Session, args: Args): Reply {
+function configGet(events: KeyspaceEvents, { resp3 }: Session, args: Args): Reply {
   const patterns = args.slice(2).map(lowerCaseArg).map(validatePattern);
-  const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: context.broker.keyspaceEvents.setting });
+  const all = Object.entries({ ...SETTINGS, [KEYSPACE_EVENTS_SETTING]: events.setting });
   const requested = all.filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)));
   return map(resp3, Object.fromEntries(requested.map(([name, value]) => [name, bulk(value)])));
 }
 
-function configSet({ context }: Session, args: Args): void {
+function configSet(events: KeyspaceEvents, args: Args): void {
   if (lowerCaseArg(args[2]) !== KEYSPACE_EVENTS_SETTING || args.length > 4)
     throwRedisError(`ERR Unknown option or number of arguments for CONFIG SET - '${lowerCaseArg(args[2])}'`);
-  context.broker.keyspaceEvents.configure(toByteString(args[3]));
+  events.configure(toByteString(args[3]));
 }
 
 function reset(session: Session): Reply {
@@ -186,8 +185,7 @@ function reset(session: Session): Reply {
 }
 
 /** Replies with the Unix time as seconds and microseconds. */
-function time({ context }: Session): Reply {
-  const now = context.service.unixMs() ?? context.store.unixMs();
+function time(now: number): Reply {
   return array([Math.floor(now / 1000), (now % 1000) * 1000].map(String).map(bulk));
 }
 
@@ -207,8 +205,6 @@ export const CONNECTION_COMMANDS: Commands = {
   select: okCommand(2, (session) => {
     session.wantsOtherDatabase = false;
   }),
-  time: { arity: 1, run: time },
-  info: { arity: -1, run: info },
   // A master with replication offset 0 and no replicas.
   role: { arity: 1, run: () => array([bulk('master'), integer(0), array([])]) },
   'client|id': { arity: 2, run: ({ id }) => integer(id) },
@@ -226,12 +222,63 @@ export const CONNECTION_COMMANDS: Commands = {
     );
   }),
   'client|info': { arity: 2, run: (session) => verbatimText(session, clientInfoLine(session)) },
-  'client|list': {
-    arity: 2,
-    permissions: () => [OBSERVE],
-    run: (session) => verbatimText(session, [...session.context.sessions].map(clientInfoLine).join('')),
-  },
-  'client|kill': { arity: 4, permissions: () => [ADMIN], isAudited: true, run: clientKill },
-  'config|get': { arity: -3, run: configGet },
-  'config|set': { ...okCommand(-4, configSet), permissions: () => [ADMIN], isAudited: true },
 };
+
+/**
+ * `inMulti: 'runs'` means that a command runs at once inside MULTI, instead of being queued. `ordering` decides which
+ * pipelined commands may run concurrently. EXEC has `mayRetry` because the queue may contain a script.
+ */
+export const TRANSACTION_COMMANDS: Commands = {
+  multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
+  exec: {
+    arity: 1,
+    inMulti: 'runs',
+    ordering: 'write',
+    mayRetry: true,
+    run: (session) => session.transaction.exec(session),
+  },
+  discard: {
+    arity: 1,
+    inMulti: 'runs',
+    run: ({ transaction }) =>
+      transaction.isOpen ? transaction.discard() : throwRedisError('ERR DISCARD without MULTI'),
+  },
+  watch: {
+    arity: -2,
+    inMulti: 'runs',
+    ordering: 'exclusive',
+    permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
+    run: ({ transaction }, args) => transaction.watch(args.slice(1)),
+  },
+  unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
+};
+
+/** The commands that inspect or configure the whole server. `sessions` lists those of the open connections. */
+export function serverCommands(
+  service: RedisService,
+  stats: RedisStats,
+  events: KeyspaceEvents,
+  sessions: () => Session[],
+): Commands {
+  return {
+    time: { arity: 1, run: ({ store }) => time(service.unixMs() ?? store.unixMs()) },
+    info: { arity: -1, run: (session, args) => info(session, args, stats, service.nodeId) },
+    'client|list': {
+      arity: 2,
+      permissions: () => [OBSERVE],
+      run: (session) => verbatimText(session, sessions().map(clientInfoLine).join('')),
+    },
+    'client|kill': {
+      arity: 4,
+      permissions: () => [ADMIN],
+      isAudited: true,
+      run: (_, args) => clientKill(sessions(), args),
+    },
+    'config|get': { arity: -3, run: (session, args) => configGet(events, session, args) },
+    'config|set': {
+      ...okCommand(-4, (_, args) => configSet(events, args)),
+      permissions: () => [ADMIN],
+      isAudited: true,
+    },
+  };
+}

@@ -9,13 +9,17 @@
 // Limit:   other clients may observe concurrent writes to different shards in any order.
 // Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
+import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
+import type { Logger } from '../../base/logger.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import type { OrderingClass } from './command.js';
-import { dispatch, lookUpCommand, orderingFor, type ParsedCommand } from './dispatch.js';
+import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
 import { estimateMemoryBytes, RequestReader } from './request-reader.js';
-import { type RedisContext, Session, type SessionConnection } from './session.js';
+import type { RedisStats } from './service.js';
+import type { Session, SessionConnection } from './session.js';
+import type { TimeSlicer } from './time-slicer.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
@@ -38,7 +42,19 @@ const CLOSE_TIMEOUT_MS = 10_000;
  */
 const LINGER_MS = 1_000;
 
+interface RedisConnectionDeps {
+  readonly dispatcher: Dispatcher;
+  readonly timeSlicer: TimeSlicer;
+  readonly stats: RedisStats;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly openSession: (connection: SessionConnection) => Session;
+  /** Called whenever `memoryBytes` increases. */
+  readonly onMemoryGrowth: () => void;
+}
+
 export class RedisConnection implements SessionConnection {
+  readonly session: Session;
   readonly address: string;
   /** The common name of the client's verified TLS certificate, if any. */
   readonly certificateName: string | undefined;
@@ -46,8 +62,11 @@ export class RedisConnection implements SessionConnection {
   memoryBytes = 0;
   isClosed = false;
   readonly #socket: Socket;
-  readonly #context: RedisContext;
-  readonly #session: Session;
+  readonly #dispatcher: Dispatcher;
+  readonly #timeSlicer: TimeSlicer;
+  readonly #stats: RedisStats;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
   readonly #onMemoryGrowth: () => void;
   readonly #reader = new RequestReader();
   readonly #queued: ParsedCommand[] = [];
@@ -75,18 +94,22 @@ export class RedisConnection implements SessionConnection {
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
 
-  /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
-  constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
+  constructor(
+    socket: Socket,
+    { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth }: RedisConnectionDeps,
+  ) {
     this.certificateName = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
-    this.#context = context;
+    this.#dispatcher = dispatcher;
+    this.#timeSlicer = timeSlicer;
+    this.#stats = stats;
+    this.#clock = clock;
+    this.#logger = logger;
     this.#onMemoryGrowth = onMemoryGrowth;
-    this.#session = new Session(context, this, ++context.stats.opened);
-    context.sessions.add(this.#session);
+    this.session = openSession(this);
     socket.on('data', (chunk) => {
-      // `caller` is the authenticated user. Until there is one, `preAuth` limits how much the client may send.
-      if (this.#session.caller === undefined) context.preAuth.onBytesReceived(this, chunk.length);
+      this.session.onBytesReceived(chunk.length);
       if (this.#finalReply === undefined) this.#reader.append(chunk);
       this.#pump();
     });
@@ -96,7 +119,7 @@ export class RedisConnection implements SessionConnection {
 
   /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
   get owner(): object {
-    return this.#session.caller?.fairShare ?? this;
+    return this.session.caller?.fairShare ?? this;
   }
 
   /** Sends a pub/sub message after the replies that are already pending. */
@@ -110,7 +133,7 @@ export class RedisConnection implements SessionConnection {
   trackMemory(bytes: number): void {
     if (this.isClosed) return;
     this.memoryBytes += bytes;
-    this.#context.stats.memoryBytes += bytes;
+    this.#stats.memoryBytes += bytes;
     if (bytes > 0) this.#onMemoryGrowth();
   }
 
@@ -133,8 +156,8 @@ export class RedisConnection implements SessionConnection {
 
   /** Closes the connection immediately, because it exceeds a limit. */
   evict(reason: string): void {
-    this.#context.stats.dropped++;
-    this.#context.logger.warn(`closing the connection of a Redis client: ${reason}`, {
+    this.#stats.dropped++;
+    this.#logger.warn(`closing the connection of a Redis client: ${reason}`, {
       client: this.address,
       bytes: this.memoryBytes,
     });
@@ -146,17 +169,14 @@ export class RedisConnection implements SessionConnection {
     this.trackMemory(-this.memoryBytes);
     this.isClosed = true;
     this.#isEnding = true;
-    this.#context.broker.unsubscribeAll(this.#session);
-    this.#context.sessions.delete(this.#session);
-    this.#context.preAuth.delete(this);
-    this.#session.caller?.close();
+    this.session.close();
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
     this.#socket.destroy();
   }
 
   #destroyAfter(ms: number): void {
-    const timer = this.#context.clock.after(ms, () => this.destroy());
+    const timer = this.#clock.after(ms, () => this.destroy());
     this.#socket.once('close', () => timer.cancel());
   }
 
@@ -180,8 +200,8 @@ export class RedisConnection implements SessionConnection {
     this.#sendReadyReplies();
     const isParsingPaused = this.#parseRequests();
     this.#startQueued();
-    const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
-    if (needsAnotherSlice) this.#context.timeSlicer.defer(this.#pump);
+    const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#timeSlicer.isExhausted;
+    if (needsAnotherSlice) this.#timeSlicer.defer(this.#pump);
     if (isParsingPaused) this.#socket.pause();
     else this.#socket.resume();
     const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
@@ -199,10 +219,10 @@ export class RedisConnection implements SessionConnection {
     try {
       while (this.#finalReply === undefined) {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
-        if (this.#reader.memoryBytes > 0 && this.#context.timeSlicer.isExhausted) return true;
+        if (this.#reader.memoryBytes > 0 && this.#timeSlicer.isExhausted) return true;
         const args = this.#reader.next();
         if (args === undefined) break;
-        const parsed = lookUpCommand(args);
+        const parsed = this.#dispatcher.lookUp(args);
         this.#queued.push(parsed);
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
         this.#trackRequestBytes(estimateMemoryBytes(args));
@@ -220,7 +240,7 @@ export class RedisConnection implements SessionConnection {
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
     // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
-    if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
+    if (this.#activeOrdering === 'read' || this.#timeSlicer.isExhausted) return;
     if (this.#queued.length === 0 || this.#waitForFairShare()) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
@@ -229,13 +249,13 @@ export class RedisConnection implements SessionConnection {
         this.#pauses.size > 0 ||
         this.#replySlots.length >= PIPELINE_COMMANDS_MAX ||
         this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES ||
-        this.#session.replicatingBytes >= PIPELINE_BYTES_MAX
+        this.session.replicatingBytes >= PIPELINE_BYTES_MAX
       )
         break;
       // The last argument is true between writes. A GET is then ordered as a write, so that it does not stall the
       // pipeline.
-      const ordering = orderingFor(
-        this.#session,
+      const ordering = this.#dispatcher.orderingFor(
+        this.session,
         parsed,
         this.#activeOrdering === 'write' && this.#queuedWriteCount > 0,
       );
@@ -243,17 +263,17 @@ export class RedisConnection implements SessionConnection {
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
       this.#run(parsed, ordering);
       startedCount++;
-      if (this.#context.timeSlicer.isExhausted) break;
+      if (this.#timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
   }
 
   /** Returns true if the user has done more than its share of work. `#pump` then runs again when it may continue. */
   #waitForFairShare(): boolean {
-    const delayMs = this.#session.caller?.fairShare?.workDelayMs ?? 0;
+    const delayMs = this.session.caller?.fairShare?.workDelayMs ?? 0;
     if (delayMs > 0 && !this.#isWaitingForFairShare) {
       this.#isWaitingForFairShare = true;
-      this.#context.clock.after(delayMs, () => {
+      this.#clock.after(delayMs, () => {
         this.#isWaitingForFairShare = false;
         this.#pump();
       });
@@ -277,17 +297,17 @@ export class RedisConnection implements SessionConnection {
     const fillSlot = this.#reserveReplySlot();
     const complete = (reply: Reply): void => {
       if (ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-      if (reply.startsWith('-')) this.#context.stats.errors++;
+      if (reply.startsWith('-')) this.#stats.errors++;
       this.#trackRequestBytes(-estimateMemoryBytes(parsed.args));
       fillSlot(reply);
     };
-    this.#context.stats.commands++;
+    this.#stats.commands++;
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
       this.#inFlightCount++;
     }
     try {
-      const reply = dispatch(this.#session, parsed, ordering);
+      const reply = dispatch(this.session, parsed, ordering);
       if (typeof reply === 'string') complete(reply);
       else reply.then(complete, (error) => complete(this.#errorToReply(error)));
     } catch (error) {
@@ -301,7 +321,7 @@ export class RedisConnection implements SessionConnection {
     this.#replySlots.push(slot);
     return (reply) => {
       slot.reply = reply;
-      this.#session.caller?.recordBytesSent(reply.length);
+      this.session.caller?.recordBytesSent(reply.length);
       this.#unflushedBytes += reply.length;
       this.trackMemory(reply.length);
       this.#schedulePump();
@@ -333,7 +353,7 @@ export class RedisConnection implements SessionConnection {
 
   #errorToReply(error: unknown): Reply {
     const reply = errorReply(error);
-    if (reply === undefined) this.#context.logger.error('internal error in a Redis command', { error });
+    if (reply === undefined) this.#logger.error('internal error in a Redis command', { error });
     // `UNCERTAIN` is eraft's error prefix for a command that may or may not have been applied.
     return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
   }

@@ -1,10 +1,8 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../../base/errors.js';
-import { argAt, type Command, type OrderingClass } from './command.js';
-import { CONNECTION_COMMANDS, NO_AUTH } from './connection-commands.js';
-import { GET_COMMAND, getThroughLog, KEY_COMMANDS } from './key-commands.js';
-import { KEYSPACE_COMMANDS } from './keyspace-commands.js';
-import { PUBSUB_COMMANDS } from './pubsub.js';
+import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
+import { NO_AUTH } from './connection-commands.js';
+import { GET_COMMAND, getThroughLog } from './key-commands.js';
 import {
   catchToReply,
   lowerCaseArg,
@@ -15,26 +13,9 @@ import {
   toByteString,
 } from './replies.js';
 import { type Args, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
-import { SCRIPT_COMMANDS } from './scripts.js';
-import { SENTINEL_COMMANDS } from './sentinel.js';
+import type { RedisService } from './service.js';
 import type { Session } from './session.js';
-import { TRANSACTION_COMMANDS } from './transaction.js';
 
-export const COMMANDS: ReadonlyMap<string, Command> = new Map(
-  [
-    KEY_COMMANDS,
-    KEYSPACE_COMMANDS,
-    TRANSACTION_COMMANDS,
-    SCRIPT_COMMANDS,
-    PUBSUB_COMMANDS,
-    CONNECTION_COMMANDS,
-    SENTINEL_COMMANDS,
-  ].flatMap((commands) => Object.entries(commands)),
-);
-/**
- * The commands that have subcommands, such as `client`. `COMMANDS` lists subcommands under names such as `client|id`.
- */
-const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /**
  * Quotas never reject these commands. MULTI, EXEC and DISCARD are included because client and server must agree on
@@ -59,40 +40,53 @@ export interface ParsedCommand {
   readonly args: Args;
 }
 
-/** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
-export function lookUpCommand(args: Args): ParsedCommand {
-  const first = lowerCaseArg(args[0]);
-  const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
-  return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), args };
-}
+export class Dispatcher {
+  readonly #commands: ReadonlyMap<string, Command>;
+  /** The commands that have subcommands, such as `client`. `#commands` has these under names such as `client|id`. */
+  readonly #withSubcommands: ReadonlySet<string>;
+  readonly #service: RedisService;
 
-/**
- * Returns the ordering class in which a command runs. Pipelined commands of one connection run concurrently only if
- * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store, or
- * is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
- *
- * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
- *   read it would stall the pipeline for two round trips.
- */
-export function orderingFor(
-  { transaction, context }: Session,
-  { command }: ParsedCommand,
-  isBetweenWrites: boolean,
-): OrderingClass | undefined {
-  if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
-  // Under WATCH, each command must check its watched keys before the next command starts. A transaction with *local*
-  // commands, which run on this node instead of in the state machine, must also finish before the next command starts.
-  if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
-  // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
-  // avoid the cost, this applies only once such a retry has happened on this node.
-  if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'exclusive';
-  // Concurrent reads through the log keep their order only if there is a single log.
-  if (command === GET_COMMAND && isBetweenWrites && context.service.shardCount <= 1) return 'write';
-  if ((command.isLogRead || transaction.isReadOnly) && context.service.shardCount > 1) return 'exclusive';
-  // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
-  // guarantees that order, so PUBLISH can run concurrently with writes.
-  if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
-  return command.ordering;
+  constructor(commands: Commands, service: RedisService) {
+    this.#commands = new Map(Object.entries(commands));
+    this.#withSubcommands = new Set(Object.keys(commands).flatMap((name) => name.split('|').slice(0, -1)));
+    this.#service = service;
+  }
+
+  /** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
+  lookUp(args: Args): ParsedCommand {
+    const first = lowerCaseArg(args[0]);
+    const name = this.#withSubcommands.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
+    return { name, command: first.includes('|') ? undefined : this.#commands.get(name), args };
+  }
+
+  /**
+   * Returns the ordering class in which a command runs. Pipelined commands of one connection run concurrently only if
+   * they have the same class, and `exclusive` ones run alone. Returns undefined if the command does not use the store, or
+   * is only being queued by MULTI (`inMulti: 'runs'` marks the commands that are never queued).
+   *
+   * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
+   *   read it would stall the pipeline for two round trips.
+   */
+  orderingFor(
+    { transaction, store }: Session,
+    { command }: ParsedCommand,
+    isBetweenWrites: boolean,
+  ): OrderingClass | undefined {
+    if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+    // Under WATCH, each command must check its watched keys before the next command starts. A transaction with *local*
+    // commands, which run on this node instead of in the state machine, must also finish before the next command starts.
+    if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
+    // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
+    // avoid the cost, this applies only once such a retry has happened on this node.
+    if (command.mayRetry && store.hasSeenUndeclaredKeys) return 'exclusive';
+    // Concurrent reads through the log keep their order only if there is a single log.
+    if (command === GET_COMMAND && isBetweenWrites && this.#service.shardCount <= 1) return 'write';
+    if ((command.isLogRead || transaction.isReadOnly) && this.#service.shardCount > 1) return 'exclusive';
+    // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
+    // guarantees that order, so PUBLISH can run concurrently with writes.
+    if (command.ordering === 'publish' && store.deps.shardMap.onlyShard !== undefined) return 'write';
+    return command.ordering;
+  }
 }
 
 /**
@@ -125,7 +119,7 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
 
 function execute(session: Session, command: Command, args: Args, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
-  if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, args);
+  if (transaction.isOpen && command.inMulti !== 'runs') return queue(session, command, args);
   if (command === GET_COMMAND && ordering === 'write') return getThroughLog(session, args);
   // `run` executes from this node, and `replicated` builds a command for the Raft log. `run` is preferred, unless the
   // command names a key under WATCH: only the state machine can check that the key is unchanged.
@@ -137,8 +131,18 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   return run?.(session, args) ?? OK;
 }
 
+function queue(
+  session: Session,
+  { replicated, run, ordering, isLogRead = false }: Command,
+  args: Args,
+): ReplyOrPromise {
+  const prepare = (queued: Args) => replicated?.(session, queued) ?? (() => run?.(session, queued) ?? OK);
+  const isReadOnly = ordering === 'read' || isLogRead;
+  return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
+}
+
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
-  if (command === undefined) return rejectUnknownCommand(args);
+  if (command === undefined) return rejectUnknownCommand(name, args);
   // This comes first, because the client's wish counts whatever the reason for which the SELECT is rejected.
   const selectsOtherDatabase = name === 'select' && lowerCaseArg(args[1]) !== '0';
   if (selectsOtherDatabase) session.wantsOtherDatabase = true;
@@ -166,7 +170,7 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
   return command;
 }
 
-function rejectUnknownCommand(args: Args): never {
+function rejectUnknownCommand(name: string, args: Args): never {
   // The request reader returns no arguments for a request that it skipped as too large.
   if (args.length === 0)
     throwRedisError(
@@ -174,7 +178,8 @@ function rejectUnknownCommand(args: Args): never {
     );
   const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
   const first = lowerCaseArg(args[0]);
-  if (WITH_SUBCOMMANDS.has(first))
+  // The name is longer than the first argument if the command has subcommands.
+  if (name !== first)
     return args.length === 1
       ? throwWrongArity(first)
       : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/redis.md.`);

@@ -90,7 +90,7 @@ export const GET_COMMAND = singleKeyReadCommand(valueReply);
  * value did not fit into the response, reads the key again, and accepts the value only if its revision (the sequence
  * number of its last write) precedes the GET's.
  */
-export async function getThroughLog({ context: { store }, resp3 }: Session, args: Args): Promise<Reply> {
+export async function getThroughLog({ store, resp3 }: Session, args: Args): Promise<Reply> {
   // If it is unknown whether the GET was executed, `result` is undefined. A GET changes nothing, so the client is then
   // told to try again.
   const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
@@ -106,7 +106,7 @@ export async function getThroughLog({ context: { store }, resp3 }: Session, args
 function set(session: Session, args: Args): ReplyOrPromise {
   const [key, value] = [argAt(args, 1), argAt(args, 2)];
   const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
-  return isPlain ? session.context.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
+  return isPlain ? session.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
 }
 
 /**

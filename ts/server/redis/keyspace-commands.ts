@@ -3,12 +3,13 @@
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { KiB, LIMITS } from '../../base/limits.js';
+import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
+import { LruCache } from './lru-cache.js';
 import {
   array,
   bulk,
@@ -23,38 +24,40 @@ import {
 } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
+import type { TimeSlicer } from './time-slicer.js';
 
 const PAGE_BYTES = 32 * KiB;
+const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 
 /** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
-  { context, connection, caller }: Session,
+  { store, connection, caller }: Session,
   pattern: string,
   options: { gt?: Buffer; limit?: number } = {},
 ) {
   const prefix = fromLatin1(literalPrefix(validatePattern(pattern)));
-  for await (const page of context.store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
+  for await (const page of store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
     if (connection.isClosed) return;
     caller?.chargeWork(KEY_WORK * page.length);
     yield page.map(({ key }) => key);
   }
 }
 
-async function filterMatches({ context }: Session, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
+async function filterMatches(timeSlicer: TimeSlicer, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
   const found: Uint8Array[] = [];
   // Matching can be slow, so the loop periodically yields to the event loop.
-  await context.timeSlicer.forEach(page.values(), (key) => matchesGlob(pattern, toByteString(key)) && found.push(key));
+  await timeSlicer.forEach(page.values(), (key) => matchesGlob(pattern, toByteString(key)) && found.push(key));
   return found;
 }
 
 /** Implements KEYS. `withReplyAccounting` counts each key passed to `encodeValue` against the reply's memory limit. */
-function keys(session: Session, args: Args): Promise<Reply> {
+function keys(session: Session, args: Args, timeSlicer: TimeSlicer): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
     for await (const page of scanKeyPages(session, pattern))
-      found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
+      found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
     return array(found);
   });
 }
@@ -73,10 +76,10 @@ function parseScanOptions(args: Args): { pattern: string; limit: number; type: s
 }
 
 /** Returns the last key that a scan has returned, or undefined for the cursor 0, which starts a scan. */
-function lastKeyOfCursor({ context }: Session, cursor: string): Buffer | undefined {
+function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined {
   if (Number(cursor) === 0) return undefined;
   return (
-    context.cursors.get(cursor) ??
+    cursors.get(cursor) ??
     throwRedisError(
       'ERR invalid cursor: it is from another node, or this node has restarted or discarded it. Start again with cursor 0, and send all calls of the scan to one node',
     )
@@ -88,17 +91,16 @@ function lastKeyOfCursor({ context }: Session, cursor: string): Buffer | undefin
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan(session: Session, args: Args): Promise<Reply> {
+function scan(session: Session, args: Args, timeSlicer: TimeSlicer, cursors: LruCache): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
-    const { cursors } = session.context;
-    const gt = lastKeyOfCursor(session, toByteString(args[1]));
+    const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];
     // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
     // limit is reached.
     let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
     for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
-      found.push(...(await filterMatches(session, page, pattern)).map(encodeValue));
+      found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
       for (const key of page) {
         if (--remaining > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
@@ -115,12 +117,11 @@ async function dbSize(session: Session): Promise<Reply> {
   return integer(count);
 }
 
-async function flushDb({ context }: Session, args: Args): Promise<Reply> {
+async function flushDb({ store }: Session, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
-  const deleteBatch = async (): Promise<boolean> =>
-    (await context.store.deleteRange({ gte: '', limit })).count === limit;
+  const deleteBatch = async (): Promise<boolean> => (await store.deleteRange({ gte: '', limit })).count === limit;
   const throwPartialFailure = (cause: Error): never => {
     throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
       cause,
@@ -150,10 +151,22 @@ const ALL_KEYS_COMMAND = patternCommand(() => '*');
 const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flushDb };
 
 /** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
-export const KEYSPACE_COMMANDS: Commands = {
-  keys: { ...patternCommand((args) => toByteString(args[1])), arity: 2, run: keys },
-  scan: { ...patternCommand((args) => parseScanOptions(args).pattern), arity: -2, run: scan },
-  dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: dbSize },
-  flushdb: FLUSH,
-  flushall: FLUSH,
-};
+export function keyspaceCommands(timeSlicer: TimeSlicer): Commands {
+  // Maps SCAN cursors to the last key that was returned.
+  const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
+  return {
+    keys: {
+      ...patternCommand((args) => toByteString(args[1])),
+      arity: 2,
+      run: (session, args) => keys(session, args, timeSlicer),
+    },
+    scan: {
+      ...patternCommand((args) => parseScanOptions(args).pattern),
+      arity: -2,
+      run: (session, args) => scan(session, args, timeSlicer, cursors),
+    },
+    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: dbSize },
+    flushdb: FLUSH,
+    flushall: FLUSH,
+  };
+}

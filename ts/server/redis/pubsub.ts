@@ -5,10 +5,11 @@ import { fromLatin1 } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
-import { mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
+import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
 import { argAt, type Command, type Commands, requireReadAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
+import type { TimeSlicer } from './time-slicer.js';
 
 const KEYSPACE_PREFIX = '__keyspace@0__:';
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
@@ -28,7 +29,7 @@ function subscriptionPermissions(kind: SubscriptionKind, name: string): Permissi
   return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
-function subscribeCommand(commandName: string, kind: SubscriptionKind): Command {
+function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
   return {
     arity: -2,
     ordering: 'subscribe',
@@ -40,7 +41,7 @@ function subscribeCommand(commandName: string, kind: SubscriptionKind): Command 
       if (names.some(({ length }) => length > CHANNEL_BYTES_MAX))
         throwRedisError('ERR channel exceeds maximum allowed size');
       // Pipelined SUBSCRIBE commands run concurrently, but each takes effect only after the previous one.
-      const subscribed = session.context.broker.subscribe(session, kind, names, session.lastSubscribe);
+      const subscribed = broker.subscribe(session, kind, names, session.lastSubscribe);
       session.lastSubscribe = subscribed.catch(() => undefined);
       // The connection's number of subscriptions after each name was added.
       const counts = await subscribed;
@@ -51,7 +52,7 @@ function subscribeCommand(commandName: string, kind: SubscriptionKind): Command 
   };
 }
 
-function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Command {
+function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
   return {
     arity: -1,
     inMulti: 'refused',
@@ -60,7 +61,7 @@ function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Comman
       const confirm = (encodedName: string): string =>
         push(session.resp3, [bulk(commandName), encodedName, integer(session.subscriptions)]);
       const replies = names.map((name) => {
-        session.context.broker.unsubscribe(session, kind, name);
+        broker.unsubscribe(session, kind, name);
         return confirm(bulk(name));
       });
       // Without any subscriptions, Redis still sends one confirmation, with a nil name.
@@ -69,50 +70,52 @@ function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Comman
   };
 }
 
-export const PUBSUB_COMMANDS: Commands = {
-  subscribe: subscribeCommand('subscribe', 'channel'),
-  psubscribe: subscribeCommand('psubscribe', 'pattern'),
-  unsubscribe: unsubscribeCommand('unsubscribe', 'channel'),
-  punsubscribe: unsubscribeCommand('punsubscribe', 'pattern'),
-  publish: {
-    arity: 3,
-    ordering: 'publish',
-    permissions: (args) => [keyPermission('write', argAt(args, 1))],
-    // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on this
-    // node.
-    replicated: ({ context }, args) => ({
-      args,
-      keys: [],
-      postProcess: () => context.broker.countReceivers(toByteString(args[1])).then(integer),
-    }),
-  },
-  'pubsub|numsub': {
-    arity: -2,
-    ordering: 'read',
-    permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
-    async run({ context }, args) {
-      const channels = args.slice(2).map(toByteString);
-      const counts = await context.broker.numsub.count(channels);
-      return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
+export function pubsubCommands(broker: Broker, timeSlicer: TimeSlicer): Commands {
+  return {
+    subscribe: subscribeCommand(broker, 'subscribe', 'channel'),
+    psubscribe: subscribeCommand(broker, 'psubscribe', 'pattern'),
+    unsubscribe: unsubscribeCommand(broker, 'unsubscribe', 'channel'),
+    punsubscribe: unsubscribeCommand(broker, 'punsubscribe', 'pattern'),
+    publish: {
+      arity: 3,
+      ordering: 'publish',
+      permissions: (args) => [keyPermission('write', argAt(args, 1))],
+      // The message goes through the Raft log. `postProcess` then replaces the reply with the number of receivers on this
+      // node.
+      replicated: (_, args) => ({
+        args,
+        keys: [],
+        postProcess: () => broker.countReceivers(toByteString(args[1])).then(integer),
+      }),
     },
-  },
-  'pubsub|numpat': {
-    arity: 2,
-    permissions: () => [OBSERVE],
-    run: ({ context }) => integer(context.broker.names('pattern').length),
-  },
-  'pubsub|channels': {
-    arity: -2,
-    ordering: 'exclusive',
-    permissions: requireReadAll,
-    async run({ context }, args) {
-      const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
-      const found: Reply[] = [];
-      await context.timeSlicer.forEach(
-        context.broker.names('channel').values(),
-        (name) => matchesGlob(pattern, name) && found.push(bulk(name)),
-      );
-      return array(found);
+    'pubsub|numsub': {
+      arity: -2,
+      ordering: 'read',
+      permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
+      async run(_, args) {
+        const channels = args.slice(2).map(toByteString);
+        const counts = await broker.numsub.count(channels);
+        return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
+      },
     },
-  },
-};
+    'pubsub|numpat': {
+      arity: 2,
+      permissions: () => [OBSERVE],
+      run: () => integer(broker.names('pattern').length),
+    },
+    'pubsub|channels': {
+      arity: -2,
+      ordering: 'exclusive',
+      permissions: requireReadAll,
+      async run(_, args) {
+        const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
+        const found: Reply[] = [];
+        await timeSlicer.forEach(
+          broker.names('channel').values(),
+          (name) => matchesGlob(pattern, name) && found.push(bulk(name)),
+        );
+        return array(found);
+      },
+    },
+  };
+}

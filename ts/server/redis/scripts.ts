@@ -4,26 +4,27 @@
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
-import { KiB } from '../../base/limits.js';
+import { KiB, MiB } from '../../base/limits.js';
 import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
 import { argAt, type Command, type Commands } from './command.js';
+import { LruCache } from './lru-cache.js';
 import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
 /** The state machine rejects a larger source (native/core/src/redis/arguments.rs), so it is not cached. */
 const SOURCE_BYTES_MAX = 64 * KiB;
+const CACHE_BYTES_MAX = 16 * MiB;
 
 /** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
-function cacheScript({ context, caller }: Session, source: Buffer): Buffer {
+function cacheScript(scripts: LruCache, { caller }: Session, source: Buffer): Buffer {
   if (source.length > SOURCE_BYTES_MAX) return source;
-  context.scripts.add(createHash('sha1').update(source).digest('hex'), source, caller?.name);
+  scripts.add(createHash('sha1').update(source).digest('hex'), source, caller?.name);
   return source;
 }
 
-function lookUpScript({ context, caller }: Session, sha1: Buffer): Buffer {
-  const source =
-    context.scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
+function lookUpScript(scripts: LruCache, { caller }: Session, sha1: Buffer): Buffer {
+  const source = scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
   caller?.recordBytesSent(source.length); // the source goes into the log, as with EVAL
   return source;
 }
@@ -39,7 +40,7 @@ function declaredKeys(args: Args): Args {
  *
  * @param resolveSource - Returns the script's source, given the command's first argument.
  */
-function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScript): Command {
+function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Command {
   const commandName = fromLatin1(name);
   return {
     arity: -3,
@@ -54,7 +55,7 @@ function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScrip
         : declaredKeys(args).map((key) => keyPermission('read', key)),
     // Builds the command that goes through the Raft log.
     replicated: (session, args) => ({
-      args: [commandName, resolveSource(session, argAt(args, 1)), ...args.slice(2)],
+      args: [commandName, resolveSource(scripts, session, argAt(args, 1)), ...args.slice(2)],
       keys: declaredKeys(args),
       aclScope: session.caller?.aclScope,
     }),
@@ -62,36 +63,39 @@ function evalCommand(name: 'eval' | 'eval_ro', resolveSource: typeof lookUpScrip
 }
 
 /** As in Redis, `arity` counts the command name too, and a negative one is a minimum. `a|b` names a subcommand. */
-export const SCRIPT_COMMANDS: Commands = {
-  eval: evalCommand('eval', cacheScript),
-  eval_ro: evalCommand('eval_ro', cacheScript),
-  evalsha: evalCommand('eval', lookUpScript),
-  evalsha_ro: evalCommand('eval_ro', lookUpScript),
-  // The source goes through the log too, so that the state machine compiles it and reports syntax errors.
-  'script|load': {
-    arity: 3,
-    ordering: 'write',
-    mayRetry: true,
-    permissions: () => [READ_EMPTY_RANGE],
-    replicated(session, args) {
-      cacheScript(session, argAt(args, 2));
-      // Compiling can cost as much as running. With an `aclScope`, the command waits in its user's script queue.
-      return { args, keys: [], aclScope: session.caller?.aclScope };
+export function scriptCommands(): Commands {
+  // Maps SHA-1 digests to script sources.
+  const scripts = new LruCache(CACHE_BYTES_MAX);
+  return {
+    eval: evalCommand('eval', scripts, cacheScript),
+    eval_ro: evalCommand('eval_ro', scripts, cacheScript),
+    evalsha: evalCommand('eval', scripts, lookUpScript),
+    evalsha_ro: evalCommand('eval_ro', scripts, lookUpScript),
+    // The source goes through the log too, so that the state machine compiles it and reports syntax errors.
+    'script|load': {
+      arity: 3,
+      ordering: 'write',
+      mayRetry: true,
+      permissions: () => [READ_EMPTY_RANGE],
+      replicated(session, args) {
+        cacheScript(scripts, session, argAt(args, 2));
+        // Compiling can cost as much as running. With an `aclScope`, the command waits in its user's script queue.
+        return { args, keys: [], aclScope: session.caller?.aclScope };
+      },
     },
-  },
-  'script|exists': {
-    arity: -3,
-    run: ({ context }, args) =>
-      array(args.slice(2).map((name) => integer(context.scripts.get(lowerCaseArg(name)) ? 1 : 0))),
-  },
-  'script|flush': {
-    arity: -2,
-    permissions: () => [ADMIN],
-    isAudited: true,
-    run({ context }) {
-      context.scripts.clear();
-      return OK;
+    'script|exists': {
+      arity: -3,
+      run: (_, args) => array(args.slice(2).map((name) => integer(scripts.get(lowerCaseArg(name)) ? 1 : 0))),
     },
-  },
-  'script|kill': { arity: 2, run: () => throwRedisError('NOTBUSY No scripts in execution right now.') },
-};
+    'script|flush': {
+      arity: -2,
+      permissions: () => [ADMIN],
+      isAudited: true,
+      run() {
+        scripts.clear();
+        return OK;
+      },
+    },
+    'script|kill': { arity: 2, run: () => throwRedisError('NOTBUSY No scripts in execution right now.') },
+  };
+}

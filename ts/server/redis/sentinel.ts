@@ -23,24 +23,22 @@ interface Topology {
   readonly others: readonly RedisNode[];
 }
 
-export interface SentinelDeps {
-  readonly service: RedisService;
-  readonly broker: Broker;
-  /** The name that SENTINEL MASTERS reports. */
-  readonly masterName: string;
-}
-
 export class Sentinel {
-  readonly #deps: SentinelDeps;
+  readonly #service: RedisService;
+  readonly #broker: Broker;
+  /** The name that SENTINEL MASTERS reports. */
+  readonly #masterName: string;
   /**
    * For each master name, the node that clients were last told is the master. The configured name is always present,
    * because a client may listen on this node after it has asked another one.
    */
   readonly #reportedMasters = new Map<string, RedisNode | undefined>();
 
-  constructor(deps: SentinelDeps) {
-    this.#deps = deps;
-    this.#reportedMasters.set(deps.masterName, undefined);
+  constructor(service: RedisService, broker: Broker, masterName: string) {
+    this.#service = service;
+    this.#broker = broker;
+    this.#masterName = masterName;
+    this.#reportedMasters.set(masterName, undefined);
   }
 
   /**
@@ -49,8 +47,8 @@ export class Sentinel {
    * @throws RedisError if no leader is known. This node may be partitioned, and the error makes the client try another
    *   node.
    */
-  async topology(name = this.#deps.masterName): Promise<Topology> {
-    const nodes = await discoverRedisNodes(this.#deps.service);
+  async topology(name = this.#masterName): Promise<Topology> {
+    const nodes = await discoverRedisNodes(this.#service);
     const master = chooseMaster(nodes) ?? throwRedisError('TRYAGAIN this node has no known leader');
     const hasRoom = this.#reportedMasters.has(name) || this.#reportedMasters.size < MASTER_NAMES_MAX;
     if (hasRoom && this.#reportedMasters.get(name) === undefined) this.#reportedMasters.set(name, master);
@@ -61,7 +59,7 @@ export class Sentinel {
 
   /** Tells this node's subscribers about the new master, if there is one. */
   async onLeaderChange(): Promise<void> {
-    const master = chooseMaster(await discoverRedisNodes(this.#deps.service));
+    const master = chooseMaster(await discoverRedisNodes(this.#service));
     if (master === undefined) return;
     for (const [name, previous] of this.#reportedMasters) {
       this.#reportedMasters.set(name, master);
@@ -77,7 +75,7 @@ export class Sentinel {
 
   /** Pattern subscribers receive the event only if their pattern names it, so `PSUBSCRIBE *` does not. */
   #publish(channel: string, words: readonly (string | number)[]): Promise<void> {
-    return this.#deps.broker.deliver(channel, words.join(' '), (pattern) => pattern.includes(channel.slice(1)));
+    return this.#broker.deliver(channel, words.join(' '), (pattern) => pattern.includes(channel.slice(1)));
   }
 }
 
@@ -110,27 +108,33 @@ function describeMaster({ name, master, others }: Topology, resp3: boolean): Rep
  * Builds a SENTINEL subcommand. `arity` counts all words, including SENTINEL. The third word, if any, is the master
  * name.
  */
-function topologyCommand(arity: number, reply: (topology: Topology, resp3: boolean) => Reply): Command {
+function topologyCommand(
+  sentinel: Sentinel,
+  arity: number,
+  reply: (topology: Topology, resp3: boolean) => Reply,
+): Command {
   return {
     arity,
     ordering: 'read',
-    run: async ({ context, resp3 }, args) =>
-      reply(await context.sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
+    run: async ({ resp3 }, args) =>
+      reply(await sentinel.topology(args[2]?.toString('latin1', 0, NAME_BYTES_MAX)), resp3),
   };
 }
 
 /** Every node claims to be a master in ROLE and INFO, so the list of Redis replicas is empty. */
 const NO_REPLICAS: Command = { arity: 3, run: () => array([]) };
 
-export const SENTINEL_COMMANDS: Commands = {
-  'sentinel|get-master-addr-by-name': topologyCommand(3, ({ master }) =>
-    array([master.host, String(master.port)].map(bulk)),
-  ),
-  'sentinel|master': topologyCommand(3, describeMaster),
-  'sentinel|masters': topologyCommand(2, (topology, resp3) => array([describeMaster(topology, resp3)])),
-  'sentinel|sentinels': topologyCommand(3, ({ others }, resp3) =>
-    array(others.map((redisNode) => describeNode(resp3, redisNode, { flags: 'sentinel' }))),
-  ),
-  'sentinel|replicas': NO_REPLICAS,
-  'sentinel|slaves': NO_REPLICAS,
-};
+export function sentinelCommands(sentinel: Sentinel): Commands {
+  return {
+    'sentinel|get-master-addr-by-name': topologyCommand(sentinel, 3, ({ master }) =>
+      array([master.host, String(master.port)].map(bulk)),
+    ),
+    'sentinel|master': topologyCommand(sentinel, 3, describeMaster),
+    'sentinel|masters': topologyCommand(sentinel, 2, (topology, resp3) => array([describeMaster(topology, resp3)])),
+    'sentinel|sentinels': topologyCommand(sentinel, 3, ({ others }, resp3) =>
+      array(others.map((redisNode) => describeNode(resp3, redisNode, { flags: 'sentinel' }))),
+    ),
+    'sentinel|replicas': NO_REPLICAS,
+    'sentinel|slaves': NO_REPLICAS,
+  };
+}

@@ -3,34 +3,36 @@
 // in the state machine, in native/core/src/redis.
 //
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
-// dispatch.ts (the command table). docs/redis.md is the user documentation.
+// dispatch.ts (checks and execution). docs/redis.md is the user documentation.
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import { Authenticator } from './authenticator.js';
 import { Broker } from './broker.js';
+import type { Commands } from './command.js';
 import { RedisConnection } from './connection.js';
+import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
 import type { RedisStatusFields } from './discovery.js';
-import { LruCache } from './lru-cache.js';
-import { PreAuthConnections } from './pre-auth.js';
+import { Dispatcher } from './dispatch.js';
+import { KEY_COMMANDS } from './key-commands.js';
+import { keyspaceCommands } from './keyspace-commands.js';
+import { pubsubCommands } from './pubsub.js';
 import { ScriptQueues } from './script-queue.js';
-import { Sentinel } from './sentinel.js';
+import { scriptCommands } from './scripts.js';
+import { Sentinel, sentinelCommands } from './sentinel.js';
 import type { RedisService, RedisStats } from './service.js';
-import type { RedisContext } from './session.js';
+import { Session, type SessionConnection } from './session.js';
 import { RedisStore } from './store.js';
 import { TimeSlicer } from './time-slicer.js';
 
 export type { RedisService, RedisStats };
 
-/** The sizes of the caches for script sources and for SCAN cursors. */
-const SCRIPT_CACHE_BYTES_MAX = 16 * MiB;
-const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
  * This many connections beyond `connectionsMax` are accepted, so that they can be told that the limit is reached.
@@ -95,7 +97,7 @@ export class RedisServer {
   readonly #server: Server;
   #port = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
-  #context: RedisContext | undefined;
+  #attached: { service: RedisService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
   constructor(options: RedisServerOptions) {
@@ -140,34 +142,25 @@ export class RedisServer {
   attach(service: RedisService): void {
     const { logger, listen, advertise, environment, masterName = 'mymaster' } = this.#options;
     const { stats } = this;
+    const clock = this.#clock;
     const store = new RedisStore({ ...environment, transport: new LocalTransport(service) }, service);
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
-    const timeSlicer = new TimeSlicer(this.#clock);
-    const broker = new Broker({ service, store, stats, timeSlicer, logger });
-    const sentinel = new Sentinel({ service, broker, masterName });
-    const [scripts, cursors] = [new LruCache(SCRIPT_CACHE_BYTES_MAX), new LruCache(CURSOR_CACHE_BYTES_MAX)];
-    this.#context = {
-      service,
-      store,
-      broker,
-      sentinel,
-      scripts,
-      cursors,
-      scriptQueues: new ScriptQueues(this.#clock),
-      sessions: new Set(),
-      slots: { max: this.#options.connectionsMax, open: this.#connections },
-      preAuth: new PreAuthConnections(
-        this.#clock,
-        this.#options.handshakeMs,
-        // At most a tenth of the connections may be unauthenticated.
-        Math.ceil(this.#options.connectionsMax / 10),
-      ),
-      stats,
-      timeSlicer,
-      clock: this.#clock,
-      logger,
-    };
+    const timeSlicer = new TimeSlicer(clock);
+    const broker = new Broker(service, store, stats, timeSlicer, logger);
+    const sentinel = new Sentinel(service, broker, masterName);
+    const sessions = (): Session[] =>
+      [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
+    const dispatcher = new Dispatcher(commandTable(service, stats, broker, sentinel, timeSlicer, sessions), service);
+    const scriptQueues = new ScriptQueues(clock);
+    const slots = { max: this.#options.connectionsMax, open: this.#connections };
+    const authenticator = new Authenticator(service.access, slots, clock, this.#options.handshakeMs);
+    const openSession = (connection: SessionConnection): Session =>
+      new Session(++stats.opened, connection, store, broker, scriptQueues, authenticator);
+    const onMemoryGrowth = (): void => this.#enforceMemoryLimit();
+    const connect = (socket: Socket): RedisConnection =>
+      new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth });
+    this.#attached = { service, store, connect };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
     const redisAddress = advertise ?? this.#formatAddress((advertisedHostPort ?? listen).host);
     // Other nodes learn these fields from this node's status.
@@ -185,7 +178,7 @@ export class RedisServer {
   async close(): Promise<void> {
     this.#unsubscribeLeaderChange?.();
     this.#tlsAcceptor?.close();
-    this.#context?.service.setExtraStatusFields(() => ({}));
+    this.#attached?.service.setExtraStatusFields(() => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
     const drainTimer = this.#clock.after(this.#options.drainMs, () => {
@@ -194,7 +187,7 @@ export class RedisServer {
     await closed;
     drainTimer.cancel();
     // All connections are closed, so the internal client need not wait for its pending calls.
-    await this.#context?.store.close({ timeoutMs: 1 });
+    await this.#attached?.store.close({ timeoutMs: 1 });
   }
 
   #formatAddress(host: string): string {
@@ -203,14 +196,14 @@ export class RedisServer {
 
   #accept(socket: Socket): void {
     socket.on('error', () => undefined); // 'close' follows and cleans up
-    if (this.#context === undefined || this.#connections.size >= this.#options.connectionsMax) {
+    if (this.#attached === undefined || this.#connections.size >= this.#options.connectionsMax) {
       const reason =
-        this.#context === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
+        this.#attached === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
       this.stats.dropped++;
       socket.end(`-${reason}\r\n`, () => socket.destroy());
       return;
     }
-    const connection = new RedisConnection(socket, this.#context, () => this.#enforceMemoryLimit());
+    const connection = this.#attached.connect(socket);
     this.stats.connections = this.#connections.add(connection).size;
     socket.on('close', () => {
       this.#connections.delete(connection);
@@ -230,4 +223,25 @@ export class RedisServer {
       largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
     }
   }
+}
+
+/** Returns all commands of one server. Each family of commands receives the services that it uses. */
+export function commandTable(
+  service: RedisService,
+  stats: RedisStats,
+  broker: Broker,
+  sentinel: Sentinel,
+  timeSlicer: TimeSlicer,
+  sessions: () => Session[],
+): Commands {
+  return {
+    ...KEY_COMMANDS,
+    ...keyspaceCommands(timeSlicer),
+    ...TRANSACTION_COMMANDS,
+    ...scriptCommands(),
+    ...pubsubCommands(broker, timeSlicer),
+    ...CONNECTION_COMMANDS,
+    ...serverCommands(service, stats, broker.keyspaceEvents, sessions),
+    ...sentinelCommands(sentinel),
+  };
 }

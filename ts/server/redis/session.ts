@@ -1,68 +1,31 @@
-// The state that Redis commands use: a Session for each connection, and one RedisContext that all connections share.
+// The state that Redis commands keep for one connection: its user, protocol version, transaction and subscriptions.
 
-import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
-import type { Logger } from '../../base/logger.js';
-import type { Caller, ConnectionSlots, Credentials } from '../../kv/auth/access-control.js';
-import type { Broker } from './broker.js';
-import { postProcessReply, type ReplicatedCommand } from './command.js';
-import type { LruCache } from './lru-cache.js';
+import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import type { Authenticator } from './authenticator.js';
+import type { Broker, Subscriber, SubscriberConnection } from './broker.js';
 import { PipelinedReads } from './pipelined-reads.js';
-import type { PreAuthConnections } from './pre-auth.js';
+import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
-import type { Sentinel } from './sentinel.js';
-import type { RedisService, RedisStats } from './service.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
-import type { TimeSlicer } from './time-slicer.js';
 import { Transaction } from './transaction.js';
 
-export interface RedisContext {
-  /** This node's key-value service, which also provides access control. */
-  readonly service: RedisService;
-  /** Reads and writes keys on behalf of Redis commands. */
-  readonly store: RedisStore;
-  /** Holds the pub/sub subscriptions. */
-  readonly broker: Broker;
-  /** Emulates Redis Sentinel, so that clients can find another node when theirs fails. */
-  readonly sentinel: Sentinel;
-  /** Maps SHA-1 digests to script sources. */
-  readonly scripts: LruCache;
-  /** Maps SCAN cursors to the last key that was returned. */
-  readonly cursors: LruCache;
-  readonly scriptQueues: ScriptQueues;
-  readonly sessions: Set<Session>;
-  readonly slots: ConnectionSlots;
-  /** The connections that have not yet authenticated. */
-  readonly preAuth: PreAuthConnections;
-  readonly stats: RedisStats;
-  /** Spreads long work over several event-loop turns. */
-  readonly timeSlicer: TimeSlicer;
-  readonly clock: Clock;
-  readonly logger: Logger;
-}
-
 /** The operations on a connection that commands may use. */
-export interface SessionConnection extends PausableConnection {
+export interface SessionConnection extends PausableConnection, SubscriberConnection {
   readonly address: string;
   /** The common name of the client's verified certificate. */
   readonly certificateName: string | undefined;
-  /** Sends a message that is not a reply, such as a pub/sub message, after the replies that are already pending. */
-  push(message: Reply): void;
-  /** Adds `bytes` to the connection's memory usage. A negative value releases memory. */
-  trackMemory(bytes: number): void;
-  /** Closes the connection after replying to the commands in flight. */
-  end(): void;
   /** Closes the connection immediately. */
   destroy(): void;
 }
 
-export class Session {
-  readonly context: RedisContext;
+export class Session implements Subscriber {
+  readonly store: RedisStore;
   readonly connection: SessionConnection;
   readonly id: number;
-  readonly transaction = new Transaction(this);
+  readonly transaction: Transaction;
   readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
@@ -82,12 +45,26 @@ export class Session {
    * has sent, because EVALSHA expands to the script's source, and a script carries its user's key prefixes.
    */
   replicatingBytes = 0;
+  readonly #broker: Broker;
+  readonly #scriptQueues: ScriptQueues;
+  readonly #authenticator: Authenticator;
 
-  constructor(context: RedisContext, connection: SessionConnection, id: number) {
-    this.context = context;
-    this.connection = connection;
+  constructor(
+    id: number,
+    connection: SessionConnection,
+    store: RedisStore,
+    broker: Broker,
+    scriptQueues: ScriptQueues,
+    authenticator: Authenticator,
+  ) {
     this.id = id;
-    this.reads = new PipelinedReads(context.store, connection);
+    this.connection = connection;
+    this.store = store;
+    this.#broker = broker;
+    this.#scriptQueues = scriptQueues;
+    this.#authenticator = authenticator;
+    this.transaction = new Transaction(store, (bytes) => connection.trackMemory(bytes));
+    this.reads = new PipelinedReads(store, connection);
     this.reset();
   }
 
@@ -105,7 +82,7 @@ export class Session {
 
   /** Returns the session to the state of a new connection, as the RESET command does. */
   reset(): void {
-    this.context.broker.unsubscribeAll(this);
+    this.#broker.unsubscribeAll(this);
     this.transaction.discard();
     this.resp3 = false;
     this.wantsOtherDatabase = false;
@@ -117,31 +94,33 @@ export class Session {
     const authError = this.authenticate(
       certificateName === undefined ? undefined : { user: '', secret: '', certificate: certificateName },
     );
-    if (authError !== undefined) this.context.preAuth.add(this.connection);
+    if (authError !== undefined) this.#authenticator.restrict(this.connection);
+  }
+
+  /** Limits how much a client may send before it has authenticated. */
+  onBytesReceived(bytes: number): void {
+    if (this.caller === undefined) this.#authenticator.onBytesReceived(this.connection, bytes);
+  }
+
+  close(): void {
+    this.#broker.unsubscribeAll(this);
+    this.#authenticator.release(this.connection);
+    this.caller?.close();
   }
 
   /** Changes the session's user. On failure, returns the error and keeps the previous user. */
   authenticate(credentials: Credentials | undefined): EraftError | undefined {
-    const { context, connection, caller: previous } = this;
-    const authRequest = {
-      protocol: 'redis',
-      socket: { remote: connection.address },
-      credentials,
-      onRevoked: () => connection.end(),
-      slots: context.slots,
-    } as const;
-    // On success, this also closes `previous`.
-    const caller = context.service.access.authenticate(authRequest, previous);
+    const previous = this.caller;
+    const caller = this.#authenticator.authenticate(this.connection, credentials, previous);
     if (EraftError.is(caller)) return caller;
     if (caller.name !== previous?.name) {
-      context.broker.unsubscribeAll(this);
+      this.#broker.unsubscribeAll(this);
       if (this.transaction.isWatching) this.transaction.invalidateWatch();
     }
     this.caller = caller;
     // Subscriptions count against the user's quota of *watches*, eraft's streams of key changes. Those are unrelated to
     // the Redis WATCH command.
     caller.setWatchCount(this.subscriptions);
-    context.preAuth.delete(connection);
     return undefined;
   }
 
@@ -160,17 +139,17 @@ export class Session {
 
   /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
   async runInStateMachine(request: RedisRequest): Promise<RedisResult> {
-    const { caller, connection, context } = this;
+    const { caller, connection } = this;
     const { commands, aclScope } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
     // Only scripts and transactions have an `aclScope`. Other commands cannot do as much work.
     const fairShare = aclScope && caller?.fairShare;
     const schedule: RedisRequest['schedule'] =
-      fairShare && ((execution) => context.scriptQueues.get(fairShare, execution).run(execution, connection));
+      fairShare && ((execution) => this.#scriptQueues.get(fairShare, execution).run(execution, connection));
     this.replicatingBytes += bytes;
     connection.trackMemory(bytes);
     try {
-      return await context.store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
+      return await this.store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
     } finally {
       this.replicatingBytes -= bytes;
       connection.trackMemory(-bytes);

@@ -12,24 +12,39 @@
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
-import { keyPermission } from '../../kv/auth/access-control.js';
-import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
+import type { Caller } from '../../kv/auth/access-control.js';
+import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
-import type { Session } from './session.js';
-import { encodedBytes, isValidKey } from './store.js';
+import { encodedBytes, isValidKey, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 
 const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
 
-type QueuedCommand = readonly [command: Command, args: Args];
+/** A command's form for the state machine or, for a local command, a function that runs it. */
+type Step = ReplicatedCommand | (() => ReplyOrPromise);
+
+interface QueuedCommand {
+  readonly isLocal: boolean;
+  readonly isReadOnly: boolean;
+  /** Called by EXEC. */
+  prepare(args: Args): Step;
+}
+
+/** The session on whose behalf EXEC runs. */
+interface Executor {
+  readonly resp3: boolean;
+  readonly caller: Caller | undefined;
+  runInStateMachine(request: RedisRequest): Promise<RedisResult>;
+}
 
 export class Transaction {
-  readonly #session: Session;
+  readonly #store: RedisStore;
+  readonly #onMemoryChange: (bytes: number) => void;
   /** Maps each watched key to its version stamp. */
   readonly #watched = new KeyedMap<string, string>();
   /** The commands queued since MULTI, or undefined outside a transaction. */
-  #queue: QueuedCommand[] | undefined;
+  #queue: [QueuedCommand, Args][] | undefined;
   /** The size that the queued commands will have in the Raft log. */
   #queuedBytes = 0;
   /** The memory of the queued commands and watched keys, which counts toward the connection's memory usage. */
@@ -37,8 +52,9 @@ export class Transaction {
   #hasRejectedCommand = false;
   #isWatchInvalid = false;
 
-  constructor(session: Session) {
-    this.#session = session;
+  constructor(store: RedisStore, onMemoryChange: (bytes: number) => void) {
+    this.#store = store;
+    this.#onMemoryChange = onMemoryChange;
   }
 
   get isOpen(): boolean {
@@ -54,12 +70,12 @@ export class Transaction {
    * the replicated commands.
    */
   get hasLocalCommands(): boolean {
-    return this.#queue?.some(([command]) => command.replicated === undefined) ?? false;
+    return this.#queue?.some(([command]) => command.isLocal) ?? false;
   }
 
   /** True if a transaction is open, and none of its commands can write. */
   get isReadOnly(): boolean {
-    return this.#queue?.every(([command]) => command.ordering === 'read' || command.isLogRead) ?? false;
+    return this.#queue?.every(([command]) => command.isReadOnly) ?? false;
   }
 
   open(): Reply {
@@ -68,7 +84,7 @@ export class Transaction {
     return OK;
   }
 
-  add(command: Command, args: Args): Reply {
+  add(command: QueuedCommand, args: Args): Reply {
     this.#queuedBytes += encodedBytes([args]);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
       this.markFailed();
@@ -107,7 +123,7 @@ export class Transaction {
     const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     try {
       // In the state machine, the `watch` command returns the key's stamp.
-      const watchResult = await this.#session.context.store.run({
+      const watchResult = await this.#store.run({
         commands: keys.map((key) => [WATCH, key]),
         keys,
         resp3: false,
@@ -134,14 +150,14 @@ export class Transaction {
     });
   }
 
-  async exec(): Promise<Reply> {
+  async exec(session: Executor): Promise<Reply> {
     const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
     const [watched, hasRejectedCommand, isWatchInvalid] = [
       [...this.#watched],
       this.#hasRejectedCommand,
       this.#isWatchInvalid,
     ];
-    const { resp3, caller } = this.#session;
+    const { resp3, caller } = session;
     // The nil reply, in RESP3 or RESP2.
     const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
@@ -150,7 +166,7 @@ export class Transaction {
     // An empty transaction must not reach the log: EXEC does not count toward the user's rate limit, so a client could
     // flood the log for free.
     if (queue.length === 0 && watched.length === 0) return array([]);
-    const steps = queue.map((queued) => this.#prepareStep(queued));
+    const steps = queue.map(([command, args]) => prepareStep(command, args));
     const replicated = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
     // Each EVALSHA has become its script's source. The sources are still shared, but encoding would copy each one.
@@ -158,7 +174,7 @@ export class Transaction {
       throwRedisError(
         `EXECABORT with the sources of its scripts, the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,
       );
-    const result = await this.#session.runInStateMachine({
+    const result = await session.runInStateMachine({
       commands,
       keys,
       resp3,
@@ -188,43 +204,17 @@ export class Transaction {
     return array(replies);
   }
 
-  /**
-   * Returns the command's form for the state machine. For a local command, returns a function that runs it. If
-   * preparing the command throws, returns a function that fails with that error, which becomes the command's reply.
-   */
-  #prepareStep([{ replicated, run }, args]: QueuedCommand): ReplicatedCommand | (() => ReplyOrPromise) {
-    try {
-      return replicated?.(this.#session, args) ?? (() => run?.(this.#session, args) ?? OK);
-    } catch (error) {
-      return () => Promise.reject(error);
-    }
-  }
-
   #trackMemory(bytes: number): void {
     this.#memoryBytes += bytes;
-    this.#session.connection.trackMemory(bytes);
+    this.#onMemoryChange(bytes);
   }
 }
 
-/**
- * `inMulti: 'runs'` means that a command runs at once inside MULTI, instead of being queued. `ordering` decides which
- * pipelined commands may run concurrently. EXEC has `mayRetry` because the queue may contain a script.
- */
-export const TRANSACTION_COMMANDS: Commands = {
-  multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
-  exec: { arity: 1, inMulti: 'runs', ordering: 'write', mayRetry: true, run: ({ transaction }) => transaction.exec() },
-  discard: {
-    arity: 1,
-    inMulti: 'runs',
-    run: ({ transaction }) =>
-      transaction.isOpen ? transaction.discard() : throwRedisError('ERR DISCARD without MULTI'),
-  },
-  watch: {
-    arity: -2,
-    inMulti: 'runs',
-    ordering: 'exclusive',
-    permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
-    run: ({ transaction }, args) => transaction.watch(args.slice(1)),
-  },
-  unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
-};
+/** If preparing the command throws, returns a step that fails with that error, which becomes the command's reply. */
+function prepareStep(command: QueuedCommand, args: Args): Step {
+  try {
+    return command.prepare(args);
+  } catch (error) {
+    return () => Promise.reject(error);
+  }
+}

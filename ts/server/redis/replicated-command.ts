@@ -1,0 +1,18 @@
+import type { AclScope } from '../../kv/auth/access-control.js';
+import type { Reply, ReplyOrPromise } from './replies.js';
+import type { Args } from './request-reader.js';
+
+/** A command in the form that the replicated state machine executes, after it is committed in the Raft log. */
+export interface ReplicatedCommand {
+  readonly args: Args;
+  readonly keys: Args;
+  /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
+  readonly aclScope?: AclScope | undefined;
+  /** Transforms a successful reply on this node before it is sent. */
+  readonly postProcess?: (reply: Reply) => ReplyOrPromise;
+}
+
+/** Applies the command's `postProcess` function, unless the reply is an error (which starts with `-` in RESP). */
+export function postProcessReply({ postProcess }: ReplicatedCommand, reply: Reply = ''): ReplyOrPromise {
+  return postProcess === undefined || reply.startsWith('-') ? reply : postProcess(reply);
+}
