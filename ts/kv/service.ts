@@ -71,6 +71,9 @@ import type { VitalSigns } from './status/vital-signs.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
+import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
+import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
+
 const STATUS_TIMEOUT_MS = 1_000;
 
 export interface KvServiceOptions
@@ -116,6 +119,7 @@ export class KvService implements MultiRaftService {
   readonly #backupSource: BackupSource;
   readonly #backups: BackupHandler;
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
+  readonly #snapshotParticipant: SnapshotParticipant;
   readonly #compactions: CompactionHandler;
   readonly #options: KvServiceOptions;
   readonly #multiRaft: MultiRaft;
@@ -179,13 +183,23 @@ export class KvService implements MultiRaftService {
       blockedTransactions: this.#shards.blockedTransactions,
     });
     this.#statusCollector = new StatusCollector(options, shardProblems, sendToPeer);
-    this.#crossShardSnapshots = new CrossShardSnapshotHandler(this.#context, {
-      ...options,
-      shards: this.#shards,
-      forwarder: this.#forwarder,
-      sendToPeer,
-    });
-    this.#backupSource = new BackupSource(this.#context, this.snapshots, this.#crossShardSnapshots.coordinator);
+    const { multiRaft: cluster, client, stateMachine, clock, random, reject } = this.#context;
+    this.#snapshotParticipant = new SnapshotParticipant(cluster, client, stateMachine, clock, () =>
+      cluster.requestTurn(),
+    );
+    const snapshotCoordinator = new SnapshotCoordinator(cluster, client, this.#snapshotParticipant, clock, random);
+    this.#crossShardSnapshots = new CrossShardSnapshotHandler(
+      cluster,
+      snapshotCoordinator,
+      this.#snapshotParticipant,
+      this.#forwarder,
+      this.#shards.metaShard.reads,
+      clock,
+      reject,
+      options.readSnapshotsMax,
+      options.readSnapshotIdleMs,
+    );
+    this.#backupSource = new BackupSource(this.#context, this.snapshots, snapshotCoordinator);
     this.#backups = new BackupHandler(this.#context, this.#backupSource);
     this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
     // Called after a client's handshake. A "direct" client routes its own requests, and wants a rejection instead of
@@ -424,7 +438,7 @@ export class KvService implements MultiRaftService {
    */
   afterApply(): boolean {
     this.#handshakes.sweep();
-    const applyRequested = this.#crossShardSnapshots.afterApply();
+    const applyRequested = this.#snapshotParticipant.afterApply();
     return this.#shards.afterApply() || applyRequested || this.#handshakes.applyNowIfNotFormed();
   }
 

@@ -1,7 +1,10 @@
 // Handles requests for cross-shard snapshots (point-in-time views of several shards, see coordinator.ts), and tracks
 // the snapshots that clients hold. Clients take no part in the snapshot protocol itself, so a slow client cannot block
 // writes.
+
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
   type CrossShardSnapshot,
   type CrossShardSnapshotRequest,
@@ -13,16 +16,15 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { KvContext } from '../context.js';
-import type { LocalShards } from '../local-shards.js';
 import type { PendingRequest } from '../pending-request.js';
+import type { ReadQueue } from '../reads/read-queue.js';
 import { holderOf, type Requester } from '../requester.js';
 import { asEraftError } from '../responses.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
-import { type SendToPeer, SnapshotCoordinator } from './coordinator.js';
-import type { SnapshotScope } from './discover.js';
-import { SnapshotParticipant } from './participant.js';
+import type { SnapshotCoordinator } from './coordinator.js';
+import type { SnapshotParticipant } from './participant.js';
+import type { SnapshotScope } from './plan.js';
 
 /**
  * The idle timeout of a snapshot that serves a single `getMany` call. It also applies to any snapshot before its first
@@ -30,16 +32,6 @@ import { SnapshotParticipant } from './participant.js';
  */
 const SHORT_IDLE_TIMEOUT_MS = 10_000;
 const CLIENT_REFS_MAX = 4_096;
-
-export interface CrossShardSnapshotDeps {
-  readonly shards: LocalShards;
-  readonly forwarder: Forwarder;
-  readonly sendToPeer: SendToPeer;
-  /** Limits the snapshots that this node's clients hold open. */
-  readonly readSnapshotsMax: number;
-  /** The idle timeout of a scan's snapshot. */
-  readonly readSnapshotIdleMs: number;
-}
 
 /** One client's reference to a cross-shard snapshot. */
 interface ClientRef {
@@ -52,17 +44,40 @@ interface ClientRef {
 }
 
 export class CrossShardSnapshotHandler {
-  readonly coordinator: SnapshotCoordinator;
+  readonly #cluster: ClusterView;
+  readonly #coordinator: SnapshotCoordinator;
   readonly #participant: SnapshotParticipant;
-  readonly #context: KvContext;
-  readonly #deps: CrossShardSnapshotDeps;
+  readonly #forwarder: Forwarder;
+  /** The read queue of the meta group. */
+  readonly #metaReads: ReadQueue;
+  readonly #clock: Clock;
+  readonly #reject: (pending: PendingRequest, error: EraftError) => void;
+  /** Limits the snapshots that this node's clients hold open. */
+  readonly #readSnapshotsMax: number;
+  /** The idle timeout of a scan's snapshot. */
+  readonly #readSnapshotIdleMs: number;
   readonly #clientRefs = new Set<ClientRef>();
 
-  constructor(context: KvContext, deps: CrossShardSnapshotDeps) {
-    this.#context = context;
-    this.#deps = deps;
-    this.#participant = new SnapshotParticipant(context, deps.shards.byGroup);
-    this.coordinator = new SnapshotCoordinator(context, this.#participant, deps.sendToPeer);
+  constructor(
+    cluster: ClusterView,
+    coordinator: SnapshotCoordinator,
+    participant: SnapshotParticipant,
+    forwarder: Forwarder,
+    metaReads: ReadQueue,
+    clock: Clock,
+    reject: (pending: PendingRequest, error: EraftError) => void,
+    readSnapshotsMax: number,
+    readSnapshotIdleMs: number,
+  ) {
+    this.#cluster = cluster;
+    this.#coordinator = coordinator;
+    this.#participant = participant;
+    this.#forwarder = forwarder;
+    this.#metaReads = metaReads;
+    this.#clock = clock;
+    this.#reject = reject;
+    this.#readSnapshotsMax = readSnapshotsMax;
+    this.#readSnapshotIdleMs = readSnapshotIdleMs;
   }
 
   /**
@@ -78,7 +93,7 @@ export class CrossShardSnapshotHandler {
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#execute(request, pending, node)
       .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
-      .catch((error) => this.#context.reject(pending, asEraftError(error)));
+      .catch((error) => this.#reject(pending, asEraftError(error)));
   }
 
   /** @param node - The requesting node. Zero if the request comes from a client. */
@@ -113,9 +128,9 @@ export class CrossShardSnapshotHandler {
     try {
       // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
       // coordinator then gives up.
-      const { id, shards } = await this.coordinator.acquire(scope, () => !pending.releaseIfAbandoned(), onWaitingFor);
+      const { id, shards } = await this.#coordinator.acquire(scope, () => !pending.releaseIfAbandoned(), onWaitingFor);
       ref.id = id;
-      ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      ref.expiresAt = this.#clock.now() + SHORT_IDLE_TIMEOUT_MS;
       // Snapshots that are being created count as one, because they may be shared. Now it is known whether this one is.
       const others = [...this.#clientRefs].filter((other) => other.id !== 0 && other.id !== id);
       this.#assertCapacity(ref, others);
@@ -134,7 +149,7 @@ export class CrossShardSnapshotHandler {
    * Short-lived snapshots are counted separately, so that scans cannot starve `getMany`.
    */
   #assertCapacity(ref: ClientRef, others: readonly ClientRef[]): void {
-    const { readSnapshotsMax } = this.#deps;
+    const readSnapshotsMax = this.#readSnapshotsMax;
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
@@ -152,27 +167,25 @@ export class CrossShardSnapshotHandler {
    */
   tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
     if (this.#clientRefs.size === 0 && this.#participant.isEmpty) return false;
-    const { multiRaft, clock } = this.#context;
-    const { forwarder, shards, readSnapshotIdleMs } = this.#deps;
+    const { nodeId } = this.#cluster;
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
     // A point read has no field for the snapshot id, and carries it in `minRevision`.
     const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
-    const node =
-      this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
+    const node = this.#coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? nodeId : 0);
     if (node === 0) return false;
     for (const ref of this.#refsOf(pending.requester, id))
-      ref.expiresAt = clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : readSnapshotIdleMs);
-    if (node !== multiRaft.membership.id) {
+      ref.expiresAt = this.#clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#readSnapshotIdleMs);
+    if (node !== nodeId) {
       // With `isLeaderOnly`, the sender chose this node itself, and wants a rejection instead of forwarding.
-      if (!pending.isLeaderOnly && forwarder.forward(frame, pending, node)) return true;
+      if (!pending.isLeaderOnly && this.#forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    if (shards.byGroup.get(pending.group)?.replica.isDiverged)
+    if (this.#cluster.find(pending.group)?.isDiverged)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
@@ -181,25 +194,20 @@ export class CrossShardSnapshotHandler {
     // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
     // any write.
     if (readSummary === null)
-      shards.metaShard.reads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
-    else shards.metaShard.reads.addRead(body, { ...readSummary, minRevision: -1 }, pending);
+      this.#metaReads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
+    else this.#metaReads.addRead(body, { ...readSummary, minRevision: -1 }, pending);
     return true;
-  }
-
-  /** Called in each event-loop turn. Returns whether it asked a replica to apply its committed entries immediately. */
-  afterApply(): boolean {
-    return this.#participant.afterApply();
   }
 
   tick(now: number): void {
     for (const ref of this.#clientRefs)
       if (ref.id !== 0 && (!ref.requester.alive || now > ref.expiresAt)) this.#release(ref);
-    this.coordinator.tick(now);
+    this.#coordinator.tick(now);
     this.#participant.tick(now);
   }
 
   close(error: EraftError): void {
-    this.coordinator.close(error);
+    this.#coordinator.close(error);
     this.#participant.close(error);
   }
 
@@ -208,6 +216,6 @@ export class CrossShardSnapshotHandler {
   }
 
   #release(ref: ClientRef | undefined): void {
-    if (ref !== undefined && this.#clientRefs.delete(ref)) this.coordinator.release(ref.id);
+    if (ref !== undefined && this.#clientRefs.delete(ref)) this.#coordinator.release(ref.id);
   }
 }

@@ -1,9 +1,10 @@
-// Runs the steps of a cross-shard snapshot (probe, pin, validate and resolve) on the shards that this node leads. Such a
-// snapshot is a point-in-time view made of one pinned RocksDB read snapshot per shard. The node that drives the steps
-// is its coordinator. See coordinator.ts for their order and the safety argument.
+// Runs the steps of cross-shard snapshots on the shards that this node leads: turns steps, applied entries and timeouts
+// into events for the state machine in participant-state.ts, and performs its effects.
 import { prefixEnd } from '../../base/bytes.js';
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import {
   type HexKeyRange,
   type PinnedShard,
@@ -15,10 +16,14 @@ import {
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
-import type { TransactionLockInfo } from '../../storage/index.js';
-import type { KvContext } from '../context.js';
-import { awaitResponse } from '../responses.js';
-import type { Shard } from '../shard.js';
+import type { StateMachine, TransactionLockInfo } from '../../storage/index.js';
+import type { InternalClient } from '../internal-client.js';
+import {
+  type ParticipantEffect,
+  type ParticipantEvent,
+  type ParticipantState,
+  transition,
+} from './participant-state.js';
 
 /** A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed. */
 export const BARRIER_TIMEOUT_MS = 1_500;
@@ -35,24 +40,23 @@ const COORDINATOR_ACTIVE_MS = 3 * BARRIER_TIMEOUT_MS;
 /** A linearizable read of no keys, which only confirms leadership. */
 const EMPTY_READ_FRAME = new ReadKeyBuffer().encodeFrame(CONSISTENCY.linearizable, /* flags */ 0, /* minRevision */ 0);
 
-/** A shard, and the term in which this node leads it. */
+/** A replica, and the term in which it is the leader. */
 interface Leadership {
-  readonly shard: Shard;
+  readonly replica: ReplicaHandle;
   readonly term: number;
 }
 
-interface BarrierShard extends Leadership {
-  /** The last log index in the shard's read snapshot. Zero until it is pinned. */
-  pinnedIndex: number;
-}
-
-/** Holds back the writes of the target shards while one snapshot is taken. */
-interface WriteBarrier {
-  readonly targets: BarrierShard[];
-  readonly deadline: number;
-  readonly timer: Timer;
-  /** Each callback resumes the writes of one shard. */
-  readonly releaseCallbacks: (() => void)[];
+/** One cross-shard snapshot's state and resources on this node. */
+interface LocalSnapshot {
+  readonly id: number;
+  state: ParticipantState;
+  /** The groups whose writes the barrier has paused. */
+  readonly targets: (Leadership & { readonly resume: () => void })[];
+  /** The last log index in each group's read snapshot. */
+  readonly pinnedIndexes: Map<number, number>;
+  barrierTimer?: Timer;
+  readonly createdAt: number;
+  renewedAt: number;
 }
 
 /** A wait for a condition that becomes true as a shard applies its log. */
@@ -65,28 +69,38 @@ interface ApplyWait {
 }
 
 export class SnapshotParticipant {
-  readonly #context: KvContext;
-  readonly #shards: ReadonlyMap<number, Shard>;
-  /** The write barriers by snapshot id. A barrier lasts until its snapshot is validated. */
-  readonly #barriers = new Map<number, WriteBarrier>();
-  /** The expiry time of each snapshot that has read snapshots pinned on this node. */
-  readonly #pinDeadlines = new Map<number, number>();
+  readonly #cluster: ClusterView;
+  readonly #client: InternalClient;
+  readonly #stateMachine: StateMachine;
+  readonly #clock: Clock;
+  readonly #requestTurn: () => void;
+  /** The snapshots in the phases `paused` and `pinned`, by id. */
+  readonly #snapshots = new Map<number, LocalSnapshot>();
   readonly #waits = new Set<ApplyWait>();
   /** The time at which each coordinator last started a snapshot on this node. */
   readonly #coordinatorSeenAt = new Map<number, number>();
 
-  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
-    this.#context = context;
-    this.#shards = shards;
+  constructor(
+    cluster: ClusterView,
+    client: InternalClient,
+    stateMachine: StateMachine,
+    clock: Clock,
+    requestTurn: () => void,
+  ) {
+    this.#cluster = cluster;
+    this.#client = client;
+    this.#stateMachine = stateMachine;
+    this.#clock = clock;
+    this.#requestTurn = requestTurn;
   }
 
   /** True if no snapshot is pinned on this node. */
   get isEmpty(): boolean {
-    return this.#pinDeadlines.size === 0;
+    return this.#snapshots.size === 0;
   }
 
   has(id: number): boolean {
-    return this.#pinDeadlines.has(id);
+    return this.#snapshots.has(id);
   }
 
   /**
@@ -95,16 +109,15 @@ export class SnapshotParticipant {
    * does not contain them.
    */
   async probe(group: number): Promise<StepReply> {
-    const { clock, multiRaft, stateMachine } = this.#context;
     const leadership = this.#requireLeadership(group);
-    const { raft, applier } = leadership.shard.replica;
-    const { lastIndex } = raft;
+    const { replica } = leadership;
+    const { lastIndex } = replica;
     await this.#confirmLeadership(leadership);
-    await this.#waitUntil(leadership, clock.now() + BARRIER_TIMEOUT_MS, () => applier.applied >= lastIndex);
+    await this.#waitUntil(leadership, this.#clock.now() + BARRIER_TIMEOUT_MS, () => replica.appliedIndex >= lastIndex);
     const range = this.#rangeOf(group);
     return this.#reply({
-      shards: range === undefined ? [] : [{ group, node: multiRaft.membership.id, ...range }],
-      locks: locksOnKeysOf(group, stateMachine.transactionLocks(group)),
+      shards: range === undefined ? [] : [{ group, node: this.#cluster.nodeId, ...range }],
+      locks: locksOnKeysOf(group, this.#stateMachine.transactionLocks(group)),
     });
   }
 
@@ -115,89 +128,112 @@ export class SnapshotParticipant {
    * @throws EraftError (rejects) if the step fails, for example because a shard has split or changed its leader.
    */
   async runStep(step: SnapshotStep, coordinator: number): Promise<StepReply> {
-    const { clock, stateMachine } = this.#context;
     const { id } = step;
+    const snapshot = this.#snapshots.get(id) ?? newSnapshot(id, this.#clock.now());
     switch (step.type) {
       case 'pin':
-        this.#coordinatorSeenAt.set(coordinator, clock.now());
-        return this.#reply({ locks: await this.#pauseAndPin(id, step.groups, step.shards) });
+        this.#coordinatorSeenAt.set(coordinator, this.#clock.now());
+        for (const group of step.groups) this.#requireLeadership(group);
+        this.#assertCapacity(id);
+        break;
       case 'pinAlone':
-        return this.#reply({ locks: step.shards.flatMap((shard) => this.#pinAlone(id, shard)) });
+        this.#assertCapacity(id);
+        // An established leader has applied everything that it had applied at the probe, even after a restart.
+        for (const { group } of step.shards)
+          if (this.#cluster.find(group)?.isEstablishedLeader !== true) throw leaderChangedError(group);
+        break;
+      case 'validate':
+        await this.#dispatch(snapshot, { ...step, grownGroup: findGrownGroup(snapshot) });
+        return this.#reply({});
+      // These two steps only use the read snapshots, and do not change the phase.
       case 'fetch': {
         const { coordinator: group, name } = step.lock;
-        const chunk = stateMachine.pinnedWriteSet(id, group, Buffer.from(name, 'hex'), step.chunkIndex);
+        const chunk = this.#stateMachine.pinnedWriteSet(id, group, Buffer.from(name, 'hex'), step.chunkIndex);
         return this.#reply({ chunk: Buffer.from(chunk).toString('base64') });
       }
       case 'resolve':
-        stateMachine.resolvePinnedLock(id, step.group, Buffer.from(step.chunk, 'base64'));
-        break;
-      case 'validate':
-        await this.#validate(id, step.groupCount);
-        break;
-      case 'renew':
-        if (this.has(id)) this.#renewPin(id);
-        break;
-      case 'drop':
-        this.#drop(id);
+        this.#stateMachine.resolvePinnedLock(id, step.group, Buffer.from(step.chunk, 'base64'));
+        return this.#reply({});
     }
-    return this.#reply({});
+    return this.#reply({ locks: await this.#dispatch(snapshot, step) });
   }
 
   #reply(fields: Partial<StepReply>): StepReply {
-    const node = this.#context.multiRaft.membership.id;
+    const node = this.#cluster.nodeId;
     return { node, activeCoordinators: this.#coordinatorSeenAt.size, shards: [], locks: [], ...fields };
   }
 
   /**
-   * Pauses the writes of each group, and pins a read snapshot once its log is applied. A second call for the same
-   * snapshot adds groups to its barrier. Returns the locks on the keys of `shards`.
+   * Applies an event and starts its effects, all synchronously. Resolves when they have completed, with the locks on
+   * the keys of the shards that they pinned.
    */
-  async #pauseAndPin(id: number, groups: readonly number[], shards: readonly PinnedShard[]): Promise<ShardLock[]> {
-    const targets = groups.map((group) => ({ ...this.#requireLeadership(group), pinnedIndex: 0 }));
-    const barrier = this.#barriers.get(id) ?? this.#createBarrier(id);
+  #dispatch(snapshot: LocalSnapshot, event: ParticipantEvent): Promise<ShardLock[]> {
+    const [state, ...effects] = transition(snapshot.state, event);
+    snapshot.state = state;
+    if (state.phase === 'paused' || state.phase === 'pinned') this.#snapshots.set(snapshot.id, snapshot);
+    return Promise.all(effects.map((effect) => this.#perform(snapshot, effect))).then((locks) => locks.flat());
+  }
+
+  #perform(snapshot: LocalSnapshot, effect: ParticipantEffect): ShardLock[] | Promise<ShardLock[]> {
+    switch (effect.type) {
+      case 'startBarrierTimer':
+        snapshot.barrierTimer = this.#clock.after(BARRIER_TIMEOUT_MS, () => this.#onTimeout(snapshot));
+        break;
+      case 'pause':
+        return this.#pause(snapshot, effect.groups, effect.shards);
+      case 'pin':
+        return this.#pin(snapshot, effect.group, effect.shard);
+      case 'resume':
+        snapshot.barrierTimer?.cancel();
+        for (const { resume } of snapshot.targets) resume();
+        break;
+      case 'confirmLeadership':
+        return Promise.all(snapshot.targets.splice(0).map((target) => this.#confirmLeadership(target))).then(() => []);
+      case 'renew':
+        snapshot.renewedAt = this.#clock.now();
+        break;
+      case 'unpin':
+        this.#snapshots.delete(snapshot.id);
+        this.#stateMachine.closeCrossShardSnapshot(snapshot.id);
+        break;
+      case 'reject':
+        throw new EraftError('ERAFT_UNAVAILABLE', effect.reason);
+    }
+    return [];
+  }
+
+  #onTimeout(snapshot: LocalSnapshot): void {
+    void this.#dispatch(snapshot, { type: 'timeout' });
+  }
+
+  async #pause(
+    snapshot: LocalSnapshot,
+    groups: readonly number[],
+    shards: readonly PinnedShard[],
+  ): Promise<ShardLock[]> {
     const shardByGroup = new Map(shards.map((shard) => [shard.group, shard]));
-    const pin = async (target: BarrierShard): Promise<ShardLock[]> => {
-      const { replica } = target.shard;
-      barrier.targets.push(target);
-      barrier.releaseCallbacks.push(replica.pauseProposing());
-      await this.#waitUntil(target, barrier.deadline, () => replica.applier.applied >= replica.raft.lastIndex);
-      this.#requireBarrier(id);
-      target.pinnedIndex = replica.applier.applied;
-      const locks = this.#pin(id, replica.groupId);
-      const shard = shardByGroup.get(replica.groupId);
-      if (shard === undefined) return [];
-      this.#assertNotSplit(shard);
-      return locks;
+    const deadline = snapshot.createdAt + BARRIER_TIMEOUT_MS;
+    const pause = async (group: number): Promise<ShardLock[]> => {
+      const leadership = this.#requireLeadership(group);
+      const { replica } = leadership;
+      snapshot.targets.push({ ...leadership, resume: replica.pauseProposing() });
+      await this.#waitUntil(leadership, deadline, () => replica.appliedIndex >= replica.lastIndex);
+      snapshot.pinnedIndexes.set(group, replica.appliedIndex);
+      return await this.#dispatch(snapshot, { type: 'applied', group, shard: shardByGroup.get(group) });
     };
-    return (await Promise.all(targets.map(pin))).flat();
+    return (await Promise.all(groups.map(pause))).flat();
   }
 
-  /** Pins the applied state of a shard that has just been probed, and returns the locks on its keys. */
-  #pinAlone(id: number, shard: PinnedShard): ShardLock[] {
-    this.#assertCapacity();
-    // An established leader has applied everything that it had applied at the probe, even if it has restarted since.
-    if (this.#shards.get(shard.group)?.replica.isEstablishedLeader !== true) throw leaderChangedError(shard.group);
-    const locks = this.#pin(id, shard.group);
+  /** Pins the group's applied state. If its keys will be read as `shard`, returns the locks on them. */
+  #pin({ id }: LocalSnapshot, group: number, shard: PinnedShard | undefined): ShardLock[] {
+    const locks = this.#stateMachine.pinCrossShardSnapshot(id, group);
+    if (shard === undefined) return [];
     this.#assertNotSplit(shard);
-    return locks;
+    return locksOnKeysOf(group, locks);
   }
 
-  #pin(id: number, group: number): ShardLock[] {
-    this.#renewPin(id);
-    return locksOnKeysOf(group, this.#context.stateMachine.pinCrossShardSnapshot(id, group));
-  }
-
-  #createBarrier(id: number): WriteBarrier {
-    const { clock } = this.#context;
-    this.#assertCapacity();
-    const timer = clock.after(BARRIER_TIMEOUT_MS, () => this.#drop(id));
-    const barrier = { targets: [], deadline: clock.now() + BARRIER_TIMEOUT_MS, timer, releaseCallbacks: [] };
-    this.#barriers.set(id, barrier);
-    return barrier;
-  }
-
-  #assertCapacity(): void {
-    if (this.#barriers.size + this.#pinDeadlines.size >= SNAPSHOTS_MAX)
+  #assertCapacity(id: number): void {
+    if (!this.has(id) && this.#snapshots.size >= SNAPSHOTS_MAX)
       throw new EraftError(
         'ERAFT_OVERLOADED',
         `too many snapshot scans and backups are open on this node (limit: ${SNAPSHOTS_MAX}). Retry later`,
@@ -210,58 +246,22 @@ export class SnapshotParticipant {
   }
 
   /**
-   * Resumes writes, and checks that no shard's log has grown and no leader has changed since the pin step.
-   *
-   * @param groupCount - The number of groups that were pinned here. If the barrier has fewer, it timed out or this node
-   *   restarted between two pin steps.
-   */
-  async #validate(id: number, groupCount: number): Promise<void> {
-    const { targets } = this.#requireBarrier(id);
-    if (targets.length !== groupCount) throw barrierLostError();
-    const changed = targets.find(({ shard, pinnedIndex }) => shard.replica.raft.lastIndex !== pinnedIndex);
-    this.#releaseBarrier(id);
-    if (changed !== undefined)
-      throw snapshotError(
-        changed.shard.replica.groupId,
-        'was written to while the cross-shard snapshot was being taken',
-      );
-    await Promise.all(targets.map((target) => this.#confirmLeadership(target)));
-  }
-
-  #renewPin(id: number): void {
-    this.#pinDeadlines.set(id, this.#context.clock.now() + PIN_TIMEOUT_MS);
-  }
-
-  #drop(id: number): void {
-    this.#releaseBarrier(id);
-    if (this.#pinDeadlines.delete(id)) this.#context.stateMachine.closeCrossShardSnapshot(id);
-  }
-
-  #releaseBarrier(id: number): void {
-    const barrier = this.#barriers.get(id);
-    if (barrier === undefined) return;
-    this.#barriers.delete(id);
-    barrier.timer.cancel();
-    for (const release of barrier.releaseCallbacks) release();
-  }
-
-  /**
    * Called in each event-loop turn to settle the waits. Returns whether it asked a replica to apply its committed
    * entries immediately.
    */
   afterApply(): boolean {
     if (this.#waits.size === 0) return false;
-    const now = this.#context.clock.now();
+    const now = this.#clock.now();
     let applyRequested = false;
     for (const wait of this.#waits) {
-      const { replica } = wait.leadership.shard;
+      const { replica } = wait.leadership;
       if (!isStillLeader(wait.leadership)) wait.reject(leaderChangedError(replica.groupId));
       else if (wait.isSatisfied()) wait.resolve();
       else if (now > wait.deadline)
         wait.reject(snapshotError(replica.groupId, 'did not finish its pending writes in time'));
       else {
         // Still waiting. If there are entries that can be applied, apply them now.
-        if (replica.applier.hasNothingToSubmit) continue;
+        if (!replica.hasEntriesToApply) continue;
         replica.applyNow();
         applyRequested = true;
         continue;
@@ -272,21 +272,22 @@ export class SnapshotParticipant {
   }
 
   tick(now: number): void {
-    for (const [id, deadline] of this.#pinDeadlines) if (now > deadline) this.#drop(id);
+    for (const snapshot of this.#snapshots.values())
+      if (now - snapshot.renewedAt > PIN_TIMEOUT_MS) this.#onTimeout(snapshot);
     for (const [node, seenAt] of this.#coordinatorSeenAt)
       if (now - seenAt > COORDINATOR_ACTIVE_MS) this.#coordinatorSeenAt.delete(node);
-    if (this.#waits.size > 0) this.#context.multiRaft.requestTurn();
+    if (this.#waits.size > 0) this.#requestTurn();
   }
 
   close(error: EraftError): void {
-    for (const id of [...this.#barriers.keys(), ...this.#pinDeadlines.keys()]) this.#drop(id);
+    for (const snapshot of this.#snapshots.values()) void this.#dispatch(snapshot, { type: 'drop' });
     for (const { reject } of this.#waits) reject(error);
     this.#waits.clear();
   }
 
   async #waitUntil(leadership: Leadership, deadline: number, isSatisfied: () => boolean): Promise<void> {
     if (isSatisfied()) return;
-    this.#context.multiRaft.requestTurn();
+    this.#requestTurn();
     await new Promise<void>((resolve, reject) =>
       this.#waits.add({ leadership, deadline, isSatisfied, resolve, reject }),
     );
@@ -294,38 +295,36 @@ export class SnapshotParticipant {
 
   /** Confirms with a ReadIndex round that this node is still the shard's leader, in the same term. */
   async #confirmLeadership(leadership: Leadership): Promise<void> {
-    const { groupId } = leadership.shard.replica;
+    const { groupId } = leadership.replica;
     // A group that holds only cluster metadata rejects reads of client keys, so its user table is read instead.
     const [frame, kind, responseKind] =
       this.#rangeOf(groupId) === undefined
         ? [encodeUsersScan(/* keysOnly */ true), FRAME.scan, FRAME.scanPage]
         : [new Uint8Array(EMPTY_READ_FRAME), FRAME.read, FRAME.readReply];
     writeFrameHeader(frame, /* offset */ 0, kind, groupId, /* requestId */ 0, BARRIER_TIMEOUT_MS);
-    await awaitResponse(
-      (requester) => this.#context.submit(frame, requester),
-      responseKind,
-      () => undefined,
-    );
+    await this.#client.request(frame, responseKind, () => undefined);
     if (!isStillLeader(leadership)) throw leaderChangedError(groupId);
   }
 
   #requireLeadership(group: number): Leadership {
-    const shard = this.#shards.get(group);
-    if (shard?.replica.raft.role !== 'leader') throw leaderChangedError(group);
-    return { shard, term: shard.replica.raft.term };
+    const replica = this.#cluster.find(group);
+    if (replica?.role !== 'leader') throw leaderChangedError(group);
+    return { replica, term: replica.term };
   }
 
   /** Returns undefined if the first split has left the group with only cluster metadata. */
   #rangeOf(group: number): { readonly first: string; readonly end: string } | undefined {
-    const range = this.#context.stateMachine.keyRange(group);
+    const range = this.#stateMachine.keyRange(group);
     return range === null || range.system ? undefined : { first: toHex(range.start), end: toHex(range.end) };
   }
+}
 
-  #requireBarrier(id: number): WriteBarrier {
-    const barrier = this.#barriers.get(id);
-    if (barrier === undefined) throw barrierLostError();
-    return barrier;
-  }
+function newSnapshot(id: number, now: number): LocalSnapshot {
+  return { id, state: { phase: 'new' }, targets: [], pinnedIndexes: new Map(), createdAt: now, renewedAt: now };
+}
+
+function findGrownGroup({ targets, pinnedIndexes }: LocalSnapshot): number | undefined {
+  return targets.find(({ replica }) => replica.lastIndex !== pinnedIndexes.get(replica.groupId))?.replica.groupId;
 }
 
 /** Leaves out the copies of other shards' locks that `group` stores for the transactions that it coordinates. */
@@ -343,12 +342,10 @@ function rangeOfLock({ first, last }: TransactionLockInfo): HexKeyRange {
   };
 }
 
-function isStillLeader({ shard: { replica }, term }: Leadership): boolean {
-  return !replica.isStopped && replica.raft.role === 'leader' && replica.raft.term === term;
+function isStillLeader({ replica, term }: Leadership): boolean {
+  return !replica.isStopped && replica.role === 'leader' && replica.term === term;
 }
 
 const snapshotError = (group: number, reason: string): EraftError =>
   new EraftError('ERAFT_UNAVAILABLE', `shard ${group} ${reason}`);
 const leaderChangedError = (group: number): EraftError => snapshotError(group, 'has changed its leader');
-const barrierLostError = (): EraftError =>
-  new EraftError('ERAFT_UNAVAILABLE', 'the cross-shard snapshot timed out before all shards were ready');
