@@ -7,8 +7,8 @@
  *
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
  * only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
- * `markInitialized`, `setRepaired` and `digest` wait for the disk. (Other source files define some
- * of the methods.) Thrown errors have an ERAFT_* name as their `code`.
+ * `markInitialized`, `setRepaired` and `digest` wait for the disk.
+ * Thrown errors have an ERAFT_* name as their `code`.
  */
 export declare class Engine {
   /**

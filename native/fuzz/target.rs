@@ -1,6 +1,6 @@
 // The shared body of all files in fuzz_targets/. Each of them defines `TARGET` and includes this
 // file.
-use eraft_core::fuzz::guided;
+use eraft_fuzz::guided;
 use libfuzzer_sys::{Corpus, fuzz_mutator, fuzz_target, fuzzer_mutate};
 
 // Keep rejected inputs out of the corpus. Every error path counts as new coverage, so they would

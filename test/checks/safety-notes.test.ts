@@ -9,7 +9,10 @@ const TESTED_LINE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
 test('every test file that a SAFETY comment cites exists', () => {
   const testFiles = [...listFiles('test', ['.test.ts', '.txt']), ...listFiles('native/core/tests', ['.rs'])];
   const missing: string[] = [];
-  for (const path of [...listFiles('ts', ['.ts']), ...listFiles('native/core/src', ['.rs'])]) {
+  for (const path of [
+    ...listFiles('ts', ['.ts']),
+    ...['core', 'redis'].flatMap((crate) => listFiles(`native/${crate}/src`, ['.rs'])),
+  ]) {
     for (const [, text = ''] of readText(path).matchAll(TESTED_LINE)) {
       for (const [name] of text.matchAll(/[\w./*-]+\.(?:txt|test\.ts|rs)\b/g)) {
         const parts = name.split('*').map((part) => part.replaceAll('.', '\\.'));

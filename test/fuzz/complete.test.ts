@@ -51,7 +51,7 @@ const capturesIn = (text: string, pattern: RegExp): string[] =>
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
 const sourceFiles = (directory: string, extension: string): string[] =>
   listFiles(directory, [extension]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
-const RUST_FUZZER_PATHS = listFiles('native/core/src', ['fuzz.rs']);
+const RUST_FUZZER_PATHS = listFiles('native/fuzz/src', ['.rs']);
 
 test('every TypeScript decoder is used by a target in test/fuzz/targets', () => {
   const targets = listFiles('test/fuzz/targets', ['.ts']).map((path) => {
@@ -76,26 +76,28 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
   assert.deepEqual(missing, []);
 });
 
-test('every Rust decoder is called or listed in the fuzz.rs of its module', () => {
-  const missing = sourceFiles('native/core/src', '.rs').flatMap((file) => {
-    // Files directly in src/ are covered by the fuzzer of the `command` module.
-    const moduleName = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
-    const fuzzerSource = RUST_FUZZER_PATHS.filter((path) => path.includes(`/${moduleName}/`))
-      .map(readText)
-      .join();
-    const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
-    // Splits the code into top-level items. A bare `decode` or `parse` is ambiguous, so it must be mentioned as
-    // `Type::decode`, or as `file::decode` if it is a free function.
-    const names = code.split(/^\}/m).flatMap((item) => {
-      const typeName = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
-      return capturesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
-        name.includes('_') ? name : `${typeName}::${name}`,
-      );
+test('every Rust decoder is called or listed in the fuzzer of its module', () => {
+  const missing = sourceFiles('native', '.rs')
+    .filter((file) => /(core|redis)\/src/.test(file))
+    .flatMap((file) => {
+      // Files directly in src/ are covered by the fuzzer of the `command` module.
+      const moduleName = file.startsWith('native/redis/') ? 'redis' : (/src\/(\w+)\//.exec(file)?.[1] ?? 'command');
+      const fuzzerSource = RUST_FUZZER_PATHS.filter((path) => path.includes(`/${moduleName}.rs`))
+        .map(readText)
+        .join();
+      const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
+      // Splits the code into top-level items. A bare `decode` or `parse` is ambiguous, so it must be mentioned as
+      // `Type::decode`, or as `file::decode` if it is a free function.
+      const names = code.split(/^\}/m).flatMap((item) => {
+        const typeName = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
+        return capturesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
+          name.includes('_') ? name : `${typeName}::${name}`,
+        );
+      });
+      // A file that reads integers from bytes must itself be named in the fuzzer.
+      if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
+      return names.filter((name) => !mentions(fuzzerSource, name)).map((name) => `${file}: ${name}`);
     });
-    // A file that reads integers from bytes must itself be named in the fuzzer.
-    if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
-    return names.filter((name) => !mentions(fuzzerSource, name)).map((name) => `${file}: ${name}`);
-  });
   assert.deepEqual(missing, []);
 });
 
@@ -104,9 +106,9 @@ test('every Rust target is registered for both cargo test and libFuzzer', () => 
     capturesIn(readText(path), pattern)
       .map((name) => name.toLowerCase())
       .sort();
-  // mod.rs defines the targets, bounded.rs runs them in `cargo test`, and Cargo.toml builds them for libFuzzer.
-  assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/mod.rs', /pub const (\w+): Target/g), RUST_TARGETS);
-  assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
+  // lib.rs defines the targets, bounded.rs runs them in `cargo test`, and Cargo.toml builds them for libFuzzer.
+  assert.deepEqual(lowerCaseCaptures('native/fuzz/src/lib.rs', /pub const (\w+): Target/g), RUST_TARGETS);
+  assert.deepEqual(lowerCaseCaptures('native/fuzz/src/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
   assert.deepEqual(lowerCaseCaptures('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);
 });
 

@@ -1,5 +1,5 @@
 // Runs a Rust fuzz target (a named set of decoders) under libFuzzer. The Rust side is in
-// native/core/src/fuzz/guided.rs.
+// native/fuzz/src/guided.rs.
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync } from 'node:fs';

@@ -39,7 +39,7 @@ const FAILED_TEST = /^ *(?:not ok \d+ -|FATAL ERROR:) (.*)\n/m;
 const FAILED_SEED = /^seed (\d+) failed: (.*)\n/m;
 /** A mutant may leave code unused, and compiling it fast matters more than running it fast. */
 const CARGO_OPTIONS = ['opt-level=1', 'incremental=true', 'codegen-units=256'].flatMap((setting) =>
-  ['eraft-core', 'eraft-binding'].map((crate) => `--config=profile.release.package.${crate}.${setting}`),
+  ['eraft-redis', 'eraft-core', 'eraft-binding'].map((crate) => `--config=profile.release.package.${crate}.${setting}`),
 );
 
 const print = (line) => process.stdout.write(`${line}\n`);

@@ -1,20 +1,30 @@
-//! The JavaScript class `Engine`: lifecycle, identity, polling and fault injection. The doc
-//! comments become native/index.d.ts.
+//! The JavaScript class `Engine`. The doc comments become native/index.d.ts.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use eraft_core::engine::{
-    self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Progress,
+    self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Hex, Notify, Options,
+    Progress, ReadOutcome, SnapshotInfo, parse_id,
 };
+use eraft_core::record::{self, Header};
+use eraft_core::snapshot::{Announcement, SnapshotId};
+use eraft_core::store::{Deadlines, KeyRange, SplitChild, TxnLockInfo};
 use eraft_core::sys::Fault;
+use eraft_core::wal::HardState;
 use napi::bindgen_prelude::{AsyncTask, Float64ArraySlice, Function, Uint8Array, Uint8ArraySlice};
-use napi::{Env, Result};
+use napi::{Env, Result, Task};
 use napi_derive::napi;
 
-use crate::convert::{bad_request, to_js_error, to_js_number, to_u64};
-use crate::objects::{EngineGroup, EngineIdentity, EngineStats};
+use crate::convert::{
+    JsResult, bad_request, check_disjoint, input_slice, output_slice, to_js_error, to_js_number,
+    to_u64,
+};
+use crate::objects::{EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineStats};
 use crate::options::EngineOptions;
-use crate::tasks::{CloseTask, OpenTask, to_notify};
+use crate::tasks::{
+    CloseTask, InspectTask, RecoverTask, RestoreTask, catch_panic, rejection, to_notify,
+};
 
 /// One JavaScript thread's handle on a storage engine, which owns a data directory: the WAL with
 /// the Raft logs of all groups, and the RocksDB store. In *stepped mode*, which the simulator uses,
@@ -22,11 +32,11 @@ use crate::tasks::{CloseTask, OpenTask, to_notify};
 ///
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
-/// `markInitialized`, `setRepaired` and `digest` wait for the disk. (Other source files define some
-/// of the methods.) Thrown errors have an ERAFT_* name as their `code`.
+/// `markInitialized`, `setRepaired` and `digest` wait for the disk.
+/// Thrown errors have an ERAFT_* name as their `code`.
 #[napi]
 pub struct Engine {
-    pub(crate) handle: Arc<EngineHandle>,
+    handle: Arc<EngineHandle>,
     is_owner: bool,
 }
 
@@ -351,5 +361,1060 @@ impl Engine {
             handle: self.handle.clone(),
             is_owner: self.is_owner,
         })
+    }
+}
+
+// The `Engine` methods for key ranges, transaction locks, splits and replica removal. Each Raft
+// group serves one key range; a split moves its upper keys to a new *child* group. "Allocates"
+// marks methods that create JavaScript objects, and so should stay off hot paths.
+
+/// A group that a split has created on this node.
+#[napi(object)]
+pub struct EngineSplitChild {
+    pub group: u32,
+    /// The group that was split.
+    pub parent: u32,
+    /// The log index of the parent's entry that made the split. The child's log starts after it.
+    pub index: f64,
+    pub term: f64,
+    /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
+    /// in each entry.
+    pub time: f64,
+    /// The last revision (a per-group command counter, as in etcd) assigned before the split.
+    pub revision: f64,
+    /// The child's initial Raft configuration, encoded.
+    pub conf: Uint8Array,
+}
+
+impl From<SplitChild> for EngineSplitChild {
+    fn from(child: SplitChild) -> EngineSplitChild {
+        EngineSplitChild {
+            group: child.group,
+            parent: child.parent,
+            index: to_js_number(child.applied.index),
+            term: to_js_number(child.applied.term),
+            time: to_js_number(child.applied.time),
+            revision: to_js_number(child.applied.revision),
+            conf: Uint8Array::new(child.conf),
+        }
+    }
+}
+
+/// A group's key range and size.
+#[napi(object)]
+pub struct EngineDescriptor {
+    /// The inclusive lower bound. Empty means unbounded.
+    pub start: Uint8Array,
+    /// The exclusive upper bound. Empty means unbounded.
+    pub end: Uint8Array,
+    /// True if the group holds system keys (cluster metadata) rather than client data.
+    pub system: bool,
+    /// The approximate size of the keys and values on disk.
+    pub bytes: f64,
+}
+
+impl From<(KeyRange, u64)> for EngineDescriptor {
+    fn from((key_range, bytes): (KeyRange, u64)) -> EngineDescriptor {
+        EngineDescriptor {
+            start: Uint8Array::new(key_range.start),
+            end: Uint8Array::new(key_range.end),
+            system: key_range.system,
+            bytes: to_js_number(bytes),
+        }
+    }
+}
+
+/// A lock of a cross-shard transaction (two-phase commit), in which this group is a participant or
+/// the coordinator.
+#[napi(object)]
+pub struct EngineTxnLock {
+    /// The lock's unique 16-byte id, which the TypeScript code calls its name.
+    pub name: Uint8Array,
+    /// The coordinator's group id.
+    pub coordinator: u32,
+    /// The lowest locked key. A participant's lock covers only the keys in its own range.
+    pub first: Uint8Array,
+    /// The highest locked key.
+    pub last: Uint8Array,
+}
+
+impl From<TxnLockInfo> for EngineTxnLock {
+    fn from(lock: TxnLockInfo) -> EngineTxnLock {
+        let [first, last] = lock.key_bounds.map(Uint8Array::new);
+        EngineTxnLock {
+            name: Uint8Array::new(lock.lock_id.to_vec()),
+            coordinator: lock.coordinator,
+            first,
+            last,
+        }
+    }
+}
+
+/// The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
+/// from being created again.
+#[napi(object)]
+pub struct EngineTombstone {
+    pub group: u32,
+    /// The removed replica's id. This is not a node id: each replica that is added to a group gets
+    /// a higher id than the earlier ones. The tombstone also applies to all lower ids.
+    pub replica_id: f64,
+}
+
+#[napi]
+impl Engine {
+    /// Returns the group's key range and size, or null if the group has not applied an entry or
+    /// installed a snapshot on this node. Allocates.
+    #[napi(catch_unwind)]
+    pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>, ErrorCode> {
+        let descriptor = self.handle.key_range_and_size(group).map_err(to_js_error)?;
+        Ok(descriptor.map(EngineDescriptor::from))
+    }
+
+    /// Returns the transaction locks in the group's applied state. Allocates.
+    #[napi(catch_unwind)]
+    pub fn transaction_locks(&self, group: u32) -> Result<Vec<EngineTxnLock>, ErrorCode> {
+        let locks = self.handle.transaction_locks(group).map_err(to_js_error)?;
+        Ok(locks.into_iter().map(EngineTxnLock::from).collect())
+    }
+
+    /// Returns the groups that splits have created since the previous call. Allocates.
+    #[napi(catch_unwind)]
+    pub fn take_split_children(&self) -> Result<Vec<EngineSplitChild>, ErrorCode> {
+        let children = self.handle.take_split_children().map_err(to_js_error)?;
+        Ok(children.into_iter().map(EngineSplitChild::from).collect())
+    }
+
+    /// Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
+    /// In that case, `descriptor` may already return the parent's reduced range.
+    #[napi(catch_unwind)]
+    pub fn has_unreported_split_child(&self) -> Result<bool, ErrorCode> {
+        self.handle
+            .has_unreported_split_child()
+            .map_err(to_js_error)
+    }
+
+    /// Permanently removes this node's replica of the group, and records a tombstone for all
+    /// replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
+    /// removal is durable, `takeResponses` returns an empty response with that tag.
+    #[napi(catch_unwind)]
+    pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .remove_group(group, to_u64("replicaId", replica_id)?, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the tombstones of all removed replicas. Allocates.
+    #[napi(catch_unwind)]
+    pub fn tombstones(&self) -> Result<Vec<EngineTombstone>, ErrorCode> {
+        let tombstones = self.handle.tombstones().map_err(to_js_error)?;
+        let tombstones = tombstones
+            .into_iter()
+            .map(|(group, replica_id)| EngineTombstone {
+                group,
+                replica_id: to_js_number(replica_id),
+            });
+        Ok(tombstones.collect())
+    }
+}
+
+// The `Engine` methods for the Raft logs. A *record* is one encoded log entry, with a header and a
+// checksum. All groups share one WAL, which numbers its submissions with *WAL sequence numbers*. A
+// *wire code* is the number of an ERAFT_* error.
+
+/// How many numbers `inspectRecords` (the JavaScript name of `inspect_records`) writes per record.
+const FIELDS_PER_RECORD: usize = 8;
+
+#[napi]
+impl Engine {
+    /// Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
+    /// number of commands, not counting sub-commands such as those of a transaction, or the negated
+    /// wire code of the error.
+    #[napi(catch_unwind)]
+    pub fn verify_batch(
+        &self,
+        bytes: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+    ) -> Result<i32, ErrorCode> {
+        let batch = input_slice(&bytes, start, end)?;
+        Ok(match eraft_core::command::verify_batch(batch) {
+            Ok(summary) => summary.command_count as i32,
+            Err(error) => -i32::from(error.error_code()),
+        })
+    }
+
+    /// Completes (*seals*) a record in place. Its payload must already be in `buffer`, ending at
+    /// `payloadEnd`. Writes the header and checksum into the 56 bytes at `start`, and pads the
+    /// payload with zeros to a multiple of 8. Returns the end offset of the record.
+    ///
+    /// `kind` is the entry's type, which is never 0. `time` is the leader's timestamp for the
+    /// entry, in milliseconds. The entry's `count` commands get consecutive revisions (as in etcd)
+    /// from `firstRevision` on.
+    #[napi(catch_unwind)]
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
+    pub fn seal_record(
+        &self,
+        mut buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        payload_end: u32,
+        kind: u8,
+        group: u32,
+        index: f64,
+        term: f64,
+        time: f64,
+        first_revision: f64,
+        count: u32,
+    ) -> Result<u32, ErrorCode> {
+        let header = Header {
+            kind,
+            group,
+            index: to_u64("index", index)?,
+            term: to_u64("term", term)?,
+            time: to_u64("time", time)?,
+            first_revision: to_u64("firstRevision", first_revision)?,
+            count,
+        };
+        let payload_bytes =
+            (payload_end as usize).checked_sub(start as usize + record::RECORD_HEADER_BYTES);
+        let payload_bytes = payload_bytes
+            .filter(|&record_bytes| record_bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
+        let payload_bytes = payload_bytes.ok_or_else(|| {
+            bad_request(format!(
+                "invalid record: kind {kind}, range {start}..{payload_end}"
+            ))
+        })?;
+        let record_bytes = record::padded_size(payload_bytes);
+        let target = output_slice(&mut buffer, start)?;
+        let target = target.get_mut(..record_bytes).ok_or_else(|| {
+            bad_request(format!(
+                "the buffer is too small for {record_bytes} bytes at offset {start}"
+            ))
+        })?;
+        record::seal_payload(target, payload_bytes, &header);
+        Ok(start + record_bytes as u32)
+    }
+
+    /// Validates the records in buffer[start..end), and writes eight numbers per record into `out`:
+    /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
+    /// or -1 - n if the record at offset n from `start` is invalid.
+    #[napi(catch_unwind)]
+    pub fn inspect_records(
+        &self,
+        buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+        mut out: Float64ArraySlice<'_>,
+    ) -> Result<i64, ErrorCode> {
+        let mut remaining = input_slice(&buffer, start, end)?;
+        let total_bytes = remaining.len();
+        // SAFETY: see `convert::output_slice`. `out` does not overlap `buffer`, because ts/storage
+        // allocates it separately.
+        let out = unsafe { out.as_mut() };
+        let mut count = 0;
+        while !remaining.is_empty() {
+            let Ok(record_view) = record::parse(remaining) else {
+                return Ok(-1 - (total_bytes - remaining.len()) as i64);
+            };
+            let header = record_view.header();
+            let fields = out.get_mut(count * FIELDS_PER_RECORD..(count + 1) * FIELDS_PER_RECORD);
+            let fields = fields.ok_or_else(|| {
+                bad_request(format!(
+                    "the output array has space for only {count} records"
+                ))
+            })?;
+            fields.copy_from_slice(&[
+                to_js_number(header.index),
+                to_js_number(header.term),
+                to_js_number(header.time),
+                to_js_number(header.first_revision),
+                f64::from(header.count),
+                record_view.bytes().len() as f64,
+                f64::from(header.kind),
+                f64::from(header.group),
+            ]);
+            remaining = &remaining[record_view.bytes().len()..];
+            count += 1;
+        }
+        Ok(count as i64)
+    }
+
+    /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
+    /// records in buffer[start..end), as one WAL submission. The data is copied. Returns the WAL
+    /// sequence number, which `poll` reports once the submission is durable. Call `startWrite` to
+    /// start the write; a WAL thread that is already busy may pick the submission up earlier.
+    ///
+    /// Throws ERAFT_OVERLOADED (only if there are records; nothing is queued), ERAFT_FAILED,
+    /// ERAFT_CLOSED, ERAFT_BAD_REQUEST.
+    #[napi(catch_unwind)]
+    pub fn submit(
+        &self,
+        buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+        hard_states: Float64ArraySlice<'_>,
+        hard_state_count: u32,
+    ) -> Result<f64, ErrorCode> {
+        let states = hard_states
+            .get(..hard_state_count as usize * 4)
+            .ok_or_else(|| {
+                bad_request("hardStates is shorter than hardStateCount requires".to_owned())
+            })?;
+        let states = states
+            .chunks_exact(4)
+            .map(parse_hard_state)
+            .collect::<JsResult<Vec<_>>>()?;
+        self.handle
+            .submit(input_slice(&buffer, start, end)?, states)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Wakes the WAL thread to write the queued submissions. Does not wait.
+    #[napi(catch_unwind)]
+    pub fn start_write(&self) -> Result<(), ErrorCode> {
+        self.handle.start_wal_write().map_err(to_js_error)
+    }
+
+    /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
+    #[napi(catch_unwind)]
+    pub fn save_conf(
+        &self,
+        group: u32,
+        index: f64,
+        conf: Uint8ArraySlice<'_>,
+    ) -> Result<f64, ErrorCode> {
+        self.handle
+            .save_conf(group, to_u64("index", index)?, &conf)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
+    /// cache into `out` at `outStart`: whole records up to `maxBytes`, but at least one. Returns
+    /// the number of bytes written, 0 if the records are not cached, or -n if `out` is too small
+    /// and n bytes are needed.
+    #[napi(catch_unwind)]
+    pub fn read_tail(
+        &self,
+        group: u32,
+        from: f64,
+        to: f64,
+        max_bytes: u32,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
+        self.handle
+            .read_tail(
+                group,
+                from,
+                to,
+                max_bytes as usize,
+                output_slice(&mut out, out_start)?,
+            )
+            .map_err(to_js_error)
+    }
+
+    /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
+    /// `takeResponses` with `tag`, a request id that the caller chooses.
+    #[napi(catch_unwind)]
+    pub fn read_from_disk(
+        &self,
+        group: u32,
+        from: f64,
+        to: f64,
+        max_bytes: u32,
+        tag: u32,
+    ) -> Result<(), ErrorCode> {
+        let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
+        self.handle
+            .fetch_records(group, from, to, max_bytes as usize, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
+    /// not flushed to disk.
+    #[napi(catch_unwind)]
+    pub fn allow_compaction(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
+        self.handle
+            .allow_compaction(group, to_u64("index", index)?)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the state of the group's log, counting only the writes that have been synced to
+    /// disk. Allocates a JavaScript object.
+    #[napi(catch_unwind)]
+    pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
+        self.handle
+            .durable_log(group)
+            .map(EngineDurable::from)
+            .map_err(to_js_error)
+    }
+
+    /// Durably marks the group's damaged log as repaired: its peers have resent everything that
+    /// this replica may have acknowledged. Blocks until the mark is on disk.
+    #[napi(catch_unwind)]
+    pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
+        self.handle.set_repaired(group).map_err(to_js_error)
+    }
+
+    /// Returns the index just before the first entry that the log still holds.
+    #[napi(catch_unwind)]
+    pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
+            .compacted_index(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+}
+
+fn parse_hard_state(fields: &[f64]) -> JsResult<(u32, HardState)> {
+    let to_u32 = |name: &str, value: f64| {
+        let value = to_u64(name, value)?;
+        u32::try_from(value).map_err(|_| bad_request(format!("{name} is {value}, above 2^32 - 1")))
+    };
+    let state = HardState {
+        term: to_u64("term", fields[1])?,
+        vote: to_u64("vote", fields[2])?,
+        commit: to_u64("commit", fields[3])?,
+    };
+    Ok((to_u32("group", fields[0])?, state))
+}
+
+// The `Engine` methods for snapshots, backups, restore and unsafe recovery. A method that takes a
+// `tag`, a request id that the caller chooses, is asynchronous: its response arrives through
+// `takeResponses` with that tag.
+
+/// A complete snapshot in the data directory.
+#[napi(object)]
+pub struct EngineSnapshot {
+    /// A random id, as 32 hexadecimal digits.
+    pub id: String,
+    pub index: f64,
+    pub term: f64,
+    /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
+    /// (The core crate calls these units *parts*.)
+    pub chunks: u32,
+    /// The size of the whole file.
+    pub bytes: f64,
+    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
+    /// leader stores in each entry.
+    pub time: f64,
+    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
+    pub next_revision: f64,
+    pub conf_index: f64,
+    /// The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved.
+    pub conf: Uint8Array,
+    /// The key range is `start..end`. An empty bound is unbounded.
+    pub start: Uint8Array,
+    pub end: Uint8Array,
+    /// True if the range holds cluster metadata instead of client keys.
+    pub system: bool,
+}
+
+impl From<SnapshotInfo> for EngineSnapshot {
+    fn from(info: SnapshotInfo) -> EngineSnapshot {
+        EngineSnapshot {
+            id: info.id.iter().map(|byte| format!("{byte:02x}")).collect(),
+            index: to_js_number(info.index),
+            term: to_js_number(info.term),
+            chunks: info.part_count,
+            bytes: to_js_number(info.bytes),
+            time: to_js_number(info.time),
+            next_revision: to_js_number(info.next_revision),
+            conf_index: to_js_number(info.conf_index),
+            conf: Uint8Array::new(info.conf),
+            start: Uint8Array::new(info.key_range.start),
+            end: Uint8Array::new(info.key_range.end),
+            system: info.key_range.system,
+        }
+    }
+}
+
+fn parse_snapshot_id(text: &str) -> JsResult<SnapshotId> {
+    parse_id(text).ok_or_else(|| {
+        bad_request(format!(
+            "invalid snapshot id '{text}': expected 32 hexadecimal digits"
+        ))
+    })
+}
+
+#[napi]
+impl Engine {
+    /// Creates a snapshot of the applied state in the background. An empty response with `tag`
+    /// arrives when it is durable, or immediately if the latest snapshot is up to date.
+    #[napi(catch_unwind)]
+    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.create_snapshot(group, tag).map_err(to_js_error)
+    }
+
+    /// Writes the applied state to a snapshot file that is kept for the operator. The response with
+    /// `tag` is the file's path within the data directory.
+    #[napi(catch_unwind)]
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.archive_state(group, tag).map_err(to_js_error)
+    }
+
+    /// Starts a digest of the group's applied state. Returns the applied index that it describes.
+    #[napi(catch_unwind)]
+    pub fn start_digest(&self, group: u32) -> Result<f64, ErrorCode> {
+        let index = self.handle.start_digest(group).map_err(to_js_error)?;
+        Ok(to_js_number(index))
+    }
+
+    /// Performs one step of the group's digest in the background. The response with `tag` is the
+    /// digest, or is empty if more steps remain.
+    #[napi(catch_unwind)]
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.advance_digest(group, tag).map_err(to_js_error)
+    }
+
+    /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
+    #[napi(catch_unwind)]
+    pub fn stop_digest(&self, group: u32) -> Result<(), ErrorCode> {
+        self.handle.stop_digest(group).map_err(to_js_error)
+    }
+
+    /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
+    /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
+    /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
+    /// u32.
+    #[napi(catch_unwind)]
+    pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .open_stream(group, to_u64("crossShardId", cross_shard_id)?, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
+    #[napi(catch_unwind)]
+    pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.read_stream(stream, tag).map_err(to_js_error)
+    }
+
+    /// Closes a stream. An open stream keeps RocksDB from discarding overwritten data.
+    #[napi(catch_unwind)]
+    pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
+        self.handle.close_stream(stream).map_err(to_js_error)
+    }
+
+    /// Returns the snapshot that the group created or received most recently, or null if there is
+    /// none. Allocates a JavaScript object.
+    #[napi(catch_unwind)]
+    pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
+        let latest = self.handle.latest_snapshot(group).map_err(to_js_error)?;
+        Ok(latest.map(EngineSnapshot::from))
+    }
+
+    /// Protects a snapshot from deletion until a matching `releaseSnapshot`. Holds are counted.
+    /// Returns false if the snapshot no longer exists.
+    #[napi(catch_unwind)]
+    pub fn hold_snapshot(&self, id: String) -> Result<bool, ErrorCode> {
+        self.handle
+            .hold_snapshot(&parse_snapshot_id(&id)?)
+            .map_err(to_js_error)
+    }
+
+    #[napi(catch_unwind)]
+    pub fn release_snapshot(&self, id: String) -> Result<(), ErrorCode> {
+        self.handle
+            .release_snapshot(&parse_snapshot_id(&id)?)
+            .map_err(to_js_error)
+    }
+
+    /// Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
+    /// `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle
+            .read_snapshot_part(&parse_snapshot_id(&id)?, chunk, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
+    /// chunk that this node needs, as a u32. It equals `chunks` once the snapshot is complete and
+    /// durable.
+    #[napi(catch_unwind)]
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
+    pub fn receive_snapshot(
+        &self,
+        group: u32,
+        index: f64,
+        term: f64,
+        id: String,
+        chunks: u32,
+        bytes: f64,
+        tag: u32,
+    ) -> Result<(), ErrorCode> {
+        let announcement = Announcement {
+            index: to_u64("index", index)?,
+            term: to_u64("term", term)?,
+            id: parse_snapshot_id(&id)?,
+            part_count: chunks,
+            bytes: to_u64("bytes", bytes)?,
+        };
+        self.handle
+            .receive_snapshot(group, announcement, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
+    /// chunk is verified before it is written. Responds like `receiveSnapshot`.
+    #[napi(catch_unwind)]
+    #[allow(clippy::too_many_arguments)] // passing an object would be slower
+    pub fn receive_chunk(
+        &self,
+        group: u32,
+        chunk: u32,
+        buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+        tag: u32,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .receive_part(group, chunk, input_slice(&buffer, start, end)?, tag)
+            .map_err(to_js_error)
+    }
+
+    /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
+    /// arrives when the install is durable. If `conf` is not empty, it and `confIndex` are recorded
+    /// instead of the snapshot's configuration.
+    #[napi(catch_unwind)]
+    pub fn install_snapshot(
+        &self,
+        group: u32,
+        index: f64,
+        term: f64,
+        conf_index: f64,
+        conf: Uint8ArraySlice<'_>,
+        tag: u32,
+    ) -> Result<(), ErrorCode> {
+        let conf = match conf.is_empty() {
+            true => None,
+            false => Some((to_u64("confIndex", conf_index)?, conf.to_vec())),
+        };
+        self.handle
+            .install_snapshot(
+                group,
+                to_u64("index", index)?,
+                to_u64("term", term)?,
+                conf,
+                tag,
+            )
+            .map_err(to_js_error)
+    }
+
+    /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
+    /// cluster with the configuration `conf`. Keys keep their deadlines, or with
+    /// `keepRemainingTtls` the time that they had left.
+    ///
+    /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
+    /// a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn restore(
+        file: String,
+        conf: Uint8ArraySlice<'_>,
+        options: EngineOptions,
+        keep_remaining_ttls: bool,
+    ) -> Result<AsyncTask<RestoreTask>, ErrorCode> {
+        Ok(AsyncTask::new(RestoreTask {
+            file: PathBuf::from(file),
+            conf: conf.to_vec(),
+            deadlines: match keep_remaining_ttls {
+                true => Deadlines::Remaining,
+                false => Deadlines::Absolute,
+            },
+            options: Some(options.into_core()?),
+        }))
+    }
+
+    /// Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
+    /// directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving
+    /// node, committed or not. `token` is the `Engine.token` of that node's open engine. The new
+    /// directory replaces the old one at the next start. Resolves with the path at which the old
+    /// one will be kept.
+    ///
+    /// `snapshots` lists the ids of the engine's snapshots that are ahead of their group's log, and
+    /// so hold newer data. The fields of `options` that name a directory or identify a node and its
+    /// cluster are ignored.
+    ///
+    /// Rejects with ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO or
+    /// ERAFT_DISK_FULL; nothing is changed then.
+    #[napi(catch_unwind, ts_return_type = "Promise<string>")]
+    pub fn recover(
+        token: u32,
+        snapshots: Vec<String>,
+        conf: Uint8ArraySlice<'_>,
+        options: EngineOptions,
+    ) -> Result<AsyncTask<RecoverTask>, ErrorCode> {
+        let snapshots = snapshots.iter().map(|id| parse_snapshot_id(id));
+        Ok(AsyncTask::new(RecoverTask {
+            token,
+            snapshots: snapshots.collect::<JsResult<_>>()?,
+            conf: conf.to_vec(),
+            options: Some(options.into_core()?),
+        }))
+    }
+
+    /// Describes a snapshot, a log directory or a data directory as a JSON object, without changing
+    /// it.
+    ///
+    /// Rejects with ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO, or ERAFT_CONFIG if the path
+    /// is none of these kinds.
+    #[napi(catch_unwind, ts_return_type = "Promise<string>")]
+    pub fn inspect_files(path: String) -> AsyncTask<InspectTask> {
+        AsyncTask::new(InspectTask {
+            path: PathBuf::from(path),
+        })
+    }
+}
+
+// The `Engine` methods for the state machine.
+//
+// Entries are first *executed* in memory, which produces their *results*, and later *applied*:
+// written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
+// possibly before reads see it. Work is *inline* if it runs on the calling thread. An asynchronous
+// request takes a `tag`, which its *response* repeats. A *read snapshot* is a pinned RocksDB
+// snapshot. ReadBatch, ResultBatch, ScanPage and the like are FlatBuffers messages.
+
+#[napi]
+impl Engine {
+    /// Executes the committed, durable entries up to index `to`, and queues their results. Returns
+    /// true if this finished inline. If not, the work is queued, and the `onProgress` callback that
+    /// was passed to `Engine.open` reports its completion.
+    ///
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
+    #[napi(catch_unwind)]
+    pub fn execute(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
+        self.handle
+            .execute(group, to_u64("to", to)?)
+            .map_err(to_js_error)
+    }
+
+    /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
+    /// Returns true if they are written when the call returns, and false if the work was queued;
+    /// `applied` then shows its progress.
+    ///
+    /// Urgent work runs inline if it is cheap, and otherwise starts at once on the apply thread.
+    /// Other work that is queued waits for `startDeferredApply`.
+    ///
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
+    #[napi(catch_unwind)]
+    pub fn apply(
+        &self,
+        group: u32,
+        to: f64,
+        want_results: bool,
+        is_urgent: bool,
+    ) -> Result<bool, ErrorCode> {
+        let to = to_u64("to", to)?;
+        let applied = if is_urgent {
+            self.handle.apply(group, to, want_results)
+        } else {
+            self.handle.apply_deferred(group, to, want_results)
+        };
+        applied.map_err(to_js_error)
+    }
+
+    /// Wakes the apply thread to start the non-urgent work that `apply` has queued. Does not wait.
+    #[napi(catch_unwind)]
+    pub fn start_deferred_apply(&self) -> Result<(), ErrorCode> {
+        self.handle.start_deferred_apply().map_err(to_js_error)
+    }
+
+    /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
+    /// term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
+    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
+    /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
+    #[napi(catch_unwind)]
+    pub fn take_results(
+        &self,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        Ok(self.handle.take_results(output_slice(&mut out, out_start)?))
+    }
+
+    /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
+    /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
+    /// returns the bytes written. An empty output frame means that the response arrives later
+    /// through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
+    /// first response needs n bytes of space.
+    #[napi(catch_unwind)]
+    pub fn read(
+        &self,
+        group: u32,
+        buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        check_disjoint(&buffer, &out)?;
+        let outcome = self.handle.read(
+            group,
+            input_slice(&buffer, start, end)?,
+            output_slice(&mut out, out_start)?,
+        );
+        Ok(match outcome.map_err(to_js_error)? {
+            ReadOutcome::Written(bytes) => bytes as i64,
+            ReadOutcome::NeedsBytes(bytes) => -(bytes as i64),
+        })
+    }
+
+    /// Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
+    /// `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn scan(
+        &self,
+        group: u32,
+        tag: u32,
+        buffer: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .scan(group, tag, input_slice(&buffer, start, end)?)
+            .map_err(to_js_error)
+    }
+
+    /// Requests one page of the group's change log, the recent writes from which watches are
+    /// served. The ChangePage arrives through `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn read_changes(
+        &self,
+        group: u32,
+        tag: u32,
+        request: Uint8ArraySlice<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .read_changes(group, tag, &request)
+            .map_err(to_js_error)
+    }
+
+    /// Adds up the sizes of keys and values from the key `first` on, until the total reaches about
+    /// `bytes`. The response with `tag` holds the total as a u32, and then the last key counted.
+    /// The response is empty if there are no keys from `first` on.
+    #[napi(catch_unwind)]
+    pub fn measure_size(
+        &self,
+        group: u32,
+        tag: u32,
+        first: Uint8ArraySlice<'_>,
+        bytes: u32,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .measure_size(group, tag, &first, bytes as usize)
+            .map_err(to_js_error)
+    }
+
+    /// Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
+    /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
+    #[napi(catch_unwind)]
+    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.handle.find_expired(group, tag).map_err(to_js_error)
+    }
+
+    /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
+    /// The time is in log time, the replicated clock that log entries carry.
+    #[napi(catch_unwind)]
+    pub fn next_expiry(&self, group: u32) -> Result<f64, ErrorCode> {
+        let expiry = self.handle.next_expiry(group).map_err(to_js_error)?;
+        Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
+    }
+
+    /// Pins a read snapshot of the group's applied state, as part of the cross-shard snapshot
+    /// `snapshot_id`: a point-in-time view of several shards. Returns the transaction locks on the
+    /// group's keys.
+    #[napi(catch_unwind)]
+    pub fn pin_cross_shard_snapshot(
+        &self,
+        snapshot_id: f64,
+        group: u32,
+    ) -> Result<Vec<EngineTxnLock>, ErrorCode> {
+        let locks = self
+            .handle
+            .pin_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?, group)
+            .map_err(to_js_error)?;
+        Ok(locks.into_iter().map(EngineTxnLock::from).collect())
+    }
+
+    /// Returns one chunk of a lock's write set, from the part of a cross-shard snapshot that
+    /// belongs to the lock's coordinator.
+    #[napi(catch_unwind)]
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: f64,
+        coordinator: u32,
+        lock_id: Uint8ArraySlice<'_>,
+        chunk_index: u32,
+    ) -> Result<Uint8Array, ErrorCode> {
+        let snapshot_id = to_u64("snapshotId", snapshot_id)?;
+        self.handle
+            .pinned_write_set(snapshot_id, coordinator, &lock_id, chunk_index as usize)
+            .map(Uint8Array::new)
+            .map_err(to_js_error)
+    }
+
+    /// Makes the group's part of a cross-shard snapshot show a chunk from `pinnedWriteSet`.
+    #[napi(catch_unwind)]
+    pub fn resolve_pinned_lock(
+        &self,
+        snapshot_id: f64,
+        group: u32,
+        chunk: Uint8ArraySlice<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.handle
+            .resolve_pinned_lock(to_u64("snapshotId", snapshot_id)?, group, &chunk)
+            .map_err(to_js_error)
+    }
+
+    /// Releases a cross-shard snapshot. Unknown ids are ignored.
+    #[napi(catch_unwind)]
+    pub fn close_cross_shard_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
+        self.handle
+            .close_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?)
+            .map_err(to_js_error)
+    }
+
+    /// Releases a scan's read snapshot. Unknown ids are ignored.
+    #[napi(catch_unwind)]
+    pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
+        self.handle
+            .close_scan_snapshot(to_u64("snapshotId", snapshot_id)?)
+            .map_err(to_js_error)
+    }
+
+    /// Takes the responses to asynchronous requests such as `read` and `scan`. Each is { length
+    /// u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is the number
+    /// of an ERAFT_* error, and the bytes are then its message. Only whole responses are written.
+    /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
+    /// needed.
+    #[napi(catch_unwind)]
+    pub fn take_responses(
+        &self,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        Ok(self
+            .handle
+            .take_responses(output_slice(&mut out, out_start)?))
+    }
+
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
+    /// the value's length, or -1 if the key does not exist. Returns -2 if the read would need the
+    /// disk, or acknowledged writes are not applied yet. Returns `-(n + 3)` if `out` needs n bytes.
+    #[napi(catch_unwind)]
+    pub fn get_cached(
+        &self,
+        group: u32,
+        key: Uint8ArraySlice<'_>,
+        mut out: Uint8ArraySlice<'_>,
+    ) -> Result<i64, ErrorCode> {
+        check_disjoint(&key, &out)?;
+        self.handle
+            .get_cached(group, &key, output_slice(&mut out, 0)?)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the index of the last executed entry.
+    #[napi(catch_unwind)]
+    pub fn executed(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
+            .executed(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the index of the last entry written to RocksDB.
+    #[napi(catch_unwind)]
+    pub fn applied(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
+            .applied(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
+    #[napi(catch_unwind)]
+    pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
+            .revision(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the cluster id in the group's applied state as 32 hexadecimal digits, or an empty
+    /// string if the cluster has no id yet.
+    #[napi(catch_unwind)]
+    pub fn cluster_id(&self, group: u32) -> Result<String, ErrorCode> {
+        let cluster = self.handle.cluster_id(group).map_err(to_js_error)?;
+        Ok(match cluster == [0; 16] {
+            true => String::new(),
+            false => Hex(&cluster).to_string(),
+        })
+    }
+
+    /// Returns the last index that the store has flushed to disk. The log may be compacted up to
+    /// it.
+    #[napi(catch_unwind)]
+    pub fn flushed(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.handle
+            .flushed(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
+    /// and may wait for the disk.
+    #[napi(catch_unwind)]
+    pub fn digest(&self, group: u32) -> Result<EngineDigest, ErrorCode> {
+        let (applied, digest) = self.handle.digest(group).map_err(to_js_error)?;
+        Ok(EngineDigest {
+            applied: to_js_number(applied),
+            digest,
+        })
+    }
+
+    /// Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
+    /// group has no such key, or its value is empty. Waits for the disk.
+    #[napi(catch_unwind)]
+    pub fn alter_value(&self, group: u32, key: String) -> Result<bool, ErrorCode> {
+        self.handle
+            .alter_value(group, key.as_bytes())
+            .map_err(to_js_error)
+    }
+
+    /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
+    /// completed flushes.
+    #[napi(catch_unwind)]
+    pub fn flush(&self) -> Result<(), ErrorCode> {
+        self.handle.flush().map_err(to_js_error)
+    }
+}
+
+pub struct OpenTask {
+    options: Option<Options>,
+    notify: Option<Notify>,
+}
+
+impl Task for OpenTask {
+    type Output = std::result::Result<Arc<EngineHandle>, EngineError>;
+    type JsValue = Engine;
+
+    fn compute(&mut self) -> Result<Self::Output> {
+        let (options, notify) = (self.options.take(), self.notify.take());
+        Ok(catch_panic(|| {
+            let options = options.ok_or_else(EngineError::closed)?;
+            let engine = CoreEngine::open(options)?;
+            EngineHandle::new(engine, notify).map(Arc::new)
+        }))
+    }
+
+    fn resolve(&mut self, env: Env, output: Self::Output) -> Result<Engine> {
+        match output {
+            Ok(handle) => Engine::wrap(&env, handle, /* is_owner */ true),
+            Err(error) => Err(rejection(env, error)),
+        }
     }
 }

@@ -15,10 +15,6 @@ pub mod cpu; // public to avoid dead-code warnings
 mod engine;
 #[cfg(target_os = "linux")]
 mod errno_shim;
-mod groups;
-mod log;
 mod objects;
 mod options;
-mod snapshots;
-mod state_machine;
 mod tasks;

@@ -1,4 +1,4 @@
-//! Blocking operations that run on Node's thread pool and return promises: open, close, restore,
+//! Blocking operations that run on Node's thread pool and return promises: close, restore,
 //! recover and inspect. Some fields of a task are wrapped in `Option` so that `compute`, which runs
 //! once, can move them out. They are `Some` until then.
 
@@ -16,7 +16,6 @@ use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Error, JsError, Result, Task};
 
 use crate::convert::to_js_error;
-use crate::engine::Engine;
 
 /// Wraps the JavaScript callback so that any thread can call it when the engine has something to
 /// poll. The wrapper does not keep the process alive.
@@ -34,7 +33,7 @@ pub fn to_notify(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
 }
 
 /// Runs `work` and converts a panic, which would otherwise abort the process, into an error.
-fn catch_panic<T>(
+pub fn catch_panic<T>(
     work: impl FnOnce() -> std::result::Result<T, EngineError>,
 ) -> std::result::Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
@@ -46,35 +45,9 @@ fn catch_panic<T>(
 }
 
 /// Converts the error into the `Error`, with an eraft `code`, that the promise rejects with.
-fn rejection(env: Env, error: EngineError) -> Error {
+pub fn rejection(env: Env, error: EngineError) -> Error {
     let thrown: Unknown<'_> = JsError::from(to_js_error(error)).into_unknown(env);
     Error::from(thrown)
-}
-
-pub struct OpenTask {
-    pub options: Option<Options>,
-    pub notify: Option<Notify>,
-}
-
-impl Task for OpenTask {
-    type Output = std::result::Result<Arc<EngineHandle>, EngineError>;
-    type JsValue = Engine;
-
-    fn compute(&mut self) -> Result<Self::Output> {
-        let (options, notify) = (self.options.take(), self.notify.take());
-        Ok(catch_panic(|| {
-            let options = options.ok_or_else(EngineError::closed)?;
-            let engine = CoreEngine::open(options)?;
-            EngineHandle::new(engine, notify).map(Arc::new)
-        }))
-    }
-
-    fn resolve(&mut self, env: Env, output: Self::Output) -> Result<Engine> {
-        match output {
-            Ok(handle) => Engine::wrap(&env, handle, /* is_owner */ true),
-            Err(error) => Err(rejection(env, error)),
-        }
-    }
 }
 
 pub struct CloseTask {

@@ -6,23 +6,19 @@
 //! ├── wal       the write-ahead log: group commit, recovery, reads
 //! ├── store     the state machine on RocksDB: command execution, sessions, reads
 //! ├── snapshot  Raft snapshot files: creating, verifying and receiving them
-//! ├── redis     Redis commands and Lua scripts
 //! ├── command   client requests, which are validated before they are proposed
 //! ├── record    the encoding of one log entry, used on disk, on the wire and in apply
 //! ├── sys       a file system abstraction for fault injection
 //! └── panics    converts panics to errors
 //! ```
-//! Each module imports only the modules listed below it. The fuzzers (`fuzz`, and each module's
-//! `fuzz.rs`) are not compiled into the addon.
+//! Each module imports only the modules listed below it. Redis commands and Lua scripts are in
+//! `native/redis`, and the fuzzers in `native/fuzz`.
 
 pub mod command;
 pub mod engine;
-#[cfg(any(test, fuzzing))]
-pub mod fuzz;
 pub mod generated;
-mod panics;
+pub mod panics;
 pub mod record;
-mod redis;
 pub mod snapshot;
 pub mod store;
 pub mod sys;

@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::FILES as TARGET;
+use eraft_fuzz::FILES as TARGET;
 
 include!("../target.rs");

@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::LOG as TARGET;
+use eraft_fuzz::LOG as TARGET;
 
 include!("../target.rs");

@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::MACHINE as TARGET;
+use eraft_fuzz::MACHINE as TARGET;
 
 include!("../target.rs");

@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::RECORDS as TARGET;
+use eraft_fuzz::RECORDS as TARGET;
 
 include!("../target.rs");

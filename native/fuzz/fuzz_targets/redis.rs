@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::REDIS as TARGET;
+use eraft_fuzz::REDIS as TARGET;
 
 include!("../target.rs");

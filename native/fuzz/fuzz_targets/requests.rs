@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::REQUESTS as TARGET;
+use eraft_fuzz::REQUESTS as TARGET;
 
 include!("../target.rs");

@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::ROWS as TARGET;
+use eraft_fuzz::ROWS as TARGET;
 
 include!("../target.rs");

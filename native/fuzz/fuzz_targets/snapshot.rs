@@ -1,4 +1,4 @@
 #![no_main]
-use eraft_core::fuzz::SNAPSHOT as TARGET;
+use eraft_fuzz::SNAPSHOT as TARGET;
 
 include!("../target.rs");

@@ -1,5 +1,5 @@
 // Glob patterns for KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-c]`, `[^a]` and the escape character `\`. Patterns and
-// keys are Latin-1 strings, with one character per byte. Lua scripts use native/core/src/redis/glob.rs instead.
+// keys are Latin-1 strings, with one character per byte. Lua scripts use native/redis/src/glob.rs instead.
 import { LIMITS } from '../../base/limits.js';
 import { throwRedisError } from './replies.js';
 

@@ -1,4 +1,4 @@
-// Commands on individual keys. Most go through the Raft log to the command interpreter in native/core/src/redis, so
+// Commands on individual keys. Most go through the Raft log to the command interpreter in native/redis/src, so
 // this file only defines which of their arguments are keys. Simple reads and a plain SET bypass the interpreter and use
 // eraft's own client API.
 import { EraftError } from '../../base/errors.js';

@@ -15,7 +15,7 @@ const EVENTS_BY_KIND: Readonly<Record<number, string[]>> = {
 };
 /**
  * The events for a change that was caused by expiry or by a specific Redis command (2 is a SET with a TTL). The numbers
- * are the values of `Event` in native/core/src/redis/mod.rs.
+ * are the values of `Event` in native/redis/src/request.rs.
  */
 const EVENTS_BY_CAUSE: Readonly<Record<number, string[]>> = {
   1: ['xexpired'],

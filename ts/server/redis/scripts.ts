@@ -12,7 +12,7 @@ import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from 
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** The state machine rejects a larger source (native/core/src/redis/arguments.rs), so it is not cached. */
+/** The state machine rejects a larger source (native/redis/src/arguments.rs), so it is not cached. */
 const SOURCE_BYTES_MAX = 64 * KiB;
 const CACHE_BYTES_MAX = 16 * MiB;
 

@@ -1,6 +1,6 @@
 // The Redis-compatible server. It accepts RESP2 and RESP3 on its own port, and turns commands into reads, writes and
 // watches on an in-process transport, like any other client. The semantics of data commands and scripts are implemented
-// in the state machine, in native/core/src/redis.
+// in the state machine, in native/redis/src.
 //
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
 // dispatch.ts (checks and execution). docs/redis.md is the user documentation.

@@ -41,3 +41,5 @@ const _: () = assert!(READ_KEYS_MAX * 16 + VALUE_BYTES_MAX + 4096 < REPLY_BYTES_
 // The largest legal put fits into a batch, and the largest batch into an entry.
 const _: () = assert!(KEY_BYTES_MAX + VALUE_BYTES_MAX + 1024 <= BATCH_BYTES_MAX);
 const _: () = assert!(BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
+const _: () = assert!(KEY_BYTES_MAX == eraft_redis::KEY_BYTES_MAX);
+const _: () = assert!(VALUE_BYTES_MAX == eraft_redis::VALUE_BYTES_MAX);

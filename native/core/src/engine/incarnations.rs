@@ -80,7 +80,7 @@ impl Incarnations {
         incarnation >> RANDOM_BITS < oldest_counter || self.ids.contains(&incarnation)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         let lengths = [
             self.ids.len(),
@@ -104,7 +104,7 @@ impl Incarnations {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Incarnations> {
+    pub fn decode(bytes: &[u8]) -> Option<Incarnations> {
         let (body, checksum) = bytes.split_last_chunk::<4>()?;
         let u32_at = |at: usize| Some(u32::from_le_bytes(body.get(at..at + 4)?.try_into().ok()?));
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum)

@@ -28,8 +28,6 @@ mod dir_swap;
 mod durable;
 mod error;
 mod file_reclaim;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
 mod handle;
 mod identity;
 mod identity_check;
@@ -66,7 +64,7 @@ pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
 pub use self::handle::{EngineHandle, Progress, ReadOutcome, Stats};
 pub use self::identity::{Hex, IDENTITY_BYTES, IDENTITY_FILE, Identity, parse_id};
-pub use self::incarnations::INCARNATIONS_FILE;
+pub use self::incarnations::{INCARNATIONS_FILE, Incarnations};
 pub use self::inspect::inspect_files;
 pub use self::lock::LOCK_FILE;
 pub use self::memory_disk::{

@@ -11,8 +11,6 @@
 //! The trailer's checksum covers all preceding trailer bytes. The combined checksum is the CRC32C
 //! of the checksums of the header and of every chunk, in order.
 
-use super::header::{HEADER_BYTES_MAX, header_length};
-
 /// A chunk ends once it has this many uncompressed bytes. The size is small because the snapshot
 /// thread yields the CPU only between chunks, and processing a 1 MiB chunk took up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
@@ -26,7 +24,7 @@ pub(super) const CHUNK_BYTES_READ_MAX: usize = 8 * 1024 * 1024;
 /// chunk, or the trailer.
 pub const PART_BYTES_MAX: usize = CHUNK_HEADER_BYTES + CHUNK_BYTES_READ_MAX;
 
-pub(super) const CHUNK_HEADER_BYTES: usize = 32;
+pub const CHUNK_HEADER_BYTES: usize = 32;
 pub(super) const TRAILER_BYTES: usize = 40;
 
 const CHUNK_MAGIC: [u8; 4] = *b"eCHK";
@@ -34,7 +32,6 @@ const TRAILER_MAGIC: [u8; 8] = *b"eSNPTAIL";
 
 const _: () =
     assert!(CHUNK_TARGET_BYTES <= CHUNK_BYTES_MAX && CHUNK_BYTES_MAX <= CHUNK_BYTES_READ_MAX);
-const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32::MAX as usize);
 
 /// A decoding error: the byte offset of the bad field within the part (see the layout at the top of
 /// this file), and a description.
@@ -129,7 +126,7 @@ impl ChunkHeader {
 }
 
 /// Covers the whole chunk except for the checksum field, which is at offset 28.
-pub(super) fn chunk_checksum(part: &[u8]) -> u32 {
+pub fn chunk_checksum(part: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEADER_BYTES..])
 }
 
@@ -177,23 +174,8 @@ impl Trailer {
     }
 }
 
-/// Returns the length of the part that starts with `prefix`, or `None` if no part starts there.
-/// `is_first` says that the part is the snapshot header. The length is at most `PART_BYTES_MAX`;
-/// checksums are not verified. `prefix` must have at least `header::HEADER_BYTES_MIN` bytes, or all
-/// remaining bytes of the file.
-pub(super) fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
-    if is_first {
-        return header_length(prefix).ok();
-    }
-    if is_trailer(prefix) {
-        return Some(TRAILER_BYTES);
-    }
-    let header = ChunkHeader::decode(prefix, CHUNK_BYTES_READ_MAX).ok()?;
-    Some(header.part_bytes())
-}
-
 /// Returns true if `bytes` starts with the trailer's magic number.
-pub(super) fn is_trailer(bytes: &[u8]) -> bool {
+pub fn is_trailer(bytes: &[u8]) -> bool {
     bytes.starts_with(&TRAILER_MAGIC)
 }
 

@@ -13,9 +13,11 @@ use std::path::Path;
 
 use super::SnapshotError;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, FormatError, get_u32, get_u64, is_zero, put_u32, put_u64,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, ChunkHeader, FormatError, PART_BYTES_MAX, TRAILER_BYTES,
+    get_u32, get_u64, is_trailer, is_zero, put_u32, put_u64,
 };
 use crate::command::limits::KEY_BYTES_MAX;
+
 pub use crate::record::CONF_BYTES_MAX;
 
 pub const VERSION: u32 = 5;
@@ -77,7 +79,7 @@ impl Header {
 
     /// Panics if `conf` is longer than `CONF_BYTES_MAX`, or a range bound is longer than
     /// `KEY_BYTES_MAX`.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         assert!(
             self.conf.len() <= CONF_BYTES_MAX,
             "conf is too large: {} bytes",
@@ -223,4 +225,21 @@ pub(super) fn header_length(bytes: &[u8]) -> Result<usize, FormatError> {
         return Err((12, "the header length is invalid"));
     }
     Ok(length)
+}
+
+const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32::MAX as usize);
+
+/// Returns the length of the part that starts with `prefix`, or `None` if no part starts there.
+/// `is_first` says that the part is the snapshot header. The length is at most `PART_BYTES_MAX`;
+/// checksums are not verified. `prefix` must have at least `header::HEADER_BYTES_MIN` bytes, or all
+/// remaining bytes of the file.
+pub fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
+    if is_first {
+        return header_length(prefix).ok();
+    }
+    if is_trailer(prefix) {
+        return Some(TRAILER_BYTES);
+    }
+    let header = ChunkHeader::decode(prefix, CHUNK_BYTES_READ_MAX).ok()?;
+    Some(header.part_bytes())
 }

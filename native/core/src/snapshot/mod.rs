@@ -17,8 +17,6 @@ mod compress;
 mod encoder;
 mod error;
 mod format;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
 mod header;
 mod reader;
 mod receiver;
@@ -38,3 +36,11 @@ pub use receiver::{Announcement, Receiver};
 pub use rows::{Row, Rows};
 pub use verify::Summary;
 pub use writer::Writer;
+
+/// The private decoders that `native/fuzz` tests.
+#[doc(hidden)]
+pub mod internals {
+    pub use super::format::{CHUNK_HEADER_BYTES, chunk_checksum, is_trailer};
+    pub use super::header::part_bytes;
+    pub use super::verify::Verifier;
+}

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotError;
-use super::format::{PART_BYTES_MAX, TRAILER_BYTES, is_trailer, part_bytes};
-use super::header::{HEADER_BYTES_MIN, Header, SnapshotId};
+use super::format::{PART_BYTES_MAX, TRAILER_BYTES, is_trailer};
+use super::header::{HEADER_BYTES_MIN, Header, SnapshotId, part_bytes};
 use super::rows::Row;
 use super::verify::Verifier;
 use super::writer::{append, remove_if_exists, sync_and_rename};

@@ -30,7 +30,7 @@ pub struct Summary {
 }
 
 /// The verification state after the parts seen so far.
-pub(super) struct Verifier {
+pub struct Verifier {
     file: PathBuf,
     /// The file offset of the next part.
     offset: u64,

@@ -33,8 +33,6 @@ mod db;
 mod encode;
 mod error;
 mod expiry;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
 mod keyed_hash;
 mod read;
 mod shard;
@@ -61,3 +59,15 @@ pub use shard::replace::StagedState;
 pub use shard::split::SplitChild;
 pub use store::{AppliedPosition, ApplyMode, Store};
 pub use txn::TxnLockInfo;
+
+/// The private decoders that `native/fuzz` tests.
+#[doc(hidden)]
+pub mod internals {
+    pub use super::apply::staged_sessions::decode_stored_results;
+    pub use super::db::database::{FORMAT_VERSION, decode_identity_row};
+    pub use super::db::keys::{
+        KEYSPACE_ID_BYTES, StoredValue, parse_log_base_key, parse_state_key, parse_tombstone_key,
+    };
+    pub use super::shard::group_state::{GroupState, Tombstone};
+    pub use super::watch::change_log::{ChangeLogHead, parse_page};
+}

@@ -111,6 +111,12 @@ pub struct Store {
 }
 
 impl Store {
+    /// Lets `native/fuzz` read and forge rows.
+    #[doc(hidden)]
+    pub fn raw_db(&self) -> &rocksdb::DB {
+        &self.database.db
+    }
+
     /// Opens or creates the store in `path`, and loads the session tables of all groups.
     ///
     /// `identity` has 1 to 64 bytes and identifies the cluster and the node. It is written into a

@@ -22,23 +22,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::memory_state::{Disk, NameChange};
+use super::memory_state::{Disk, Fault, NameChange};
 use super::{File, FileSystem, Lock, OpenMode};
-
-/// A fault to inject into one operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// The device fails with `EIO`. A write stores only its first half, and a sync loses some of
-    /// the unsynced changes.
-    Error,
-    /// The operation fails with `ENOSPC`.
-    Full,
-    /// A write stores its first half and returns that length. Other operations succeed.
-    Short,
-    /// Power is lost. This operation may or may not take effect, and all later ones fail. Call
-    /// `crash` to get the resulting disk.
-    PowerLoss,
-}
 
 /// An in-memory disk. Clones share the same disk.
 #[derive(Clone, Default)]

@@ -5,7 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::Fault;
+/// A fault to inject into one operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The device fails with `EIO`. A write stores only its first half, and a sync loses some of
+    /// the unsynced changes.
+    Error,
+    /// The operation fails with `ENOSPC`.
+    Full,
+    /// A write stores its first half and returns that length. Other operations succeed.
+    Short,
+    /// Power is lost. This operation may or may not take effect, and all later ones fail. Call
+    /// `crash` to get the resulting disk.
+    PowerLoss,
+}
 
 /// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
@@ -354,15 +367,15 @@ impl NameChange {
 }
 
 /// A seeded SplitMix64 pseudo-random number generator.
-pub(crate) struct Prng(u64);
+pub struct Prng(u64);
 
 impl Prng {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
     /// Returns a number in `0..bound`.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+    pub fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
+use super::file_system::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
 
 /// The number of attempts to open a file while file descriptors are exhausted. Short-lived
 /// connections also use descriptors, so the shortage is often brief.

@@ -12,14 +12,14 @@
 //! This module does not interpret records, and does not decide when to compact or whether a replica
 //! may vote. Its clock and its only random value come from `WalOptions`.
 //!
-//! May import: `record`, `sys`.
+//! May import: `record`, `sys`, `panics`.
 //!
 //! ```text
 //! layout, items                      the on-disk format
 //! open ─► recovery ─► scan, rebuild  startup
 //!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
 //! submit, rebase, remove_group ─► queue (state) ─► writer ─► frame_builder ─► output ─► disk
-//!                                                   ├─ rotate ◄─ prealloc   preallocated files
+//!                                                   ├─ prealloc             preallocated files
 //!                                                   └─ rewrite              copies old records forward
 //! read ◄─ group                      record locations, and a cache of recent records
 //! ```
@@ -30,8 +30,6 @@ mod busy_poll;
 mod error;
 mod frame_builder;
 mod frame_locations;
-#[cfg(any(test, fuzzing))]
-pub(crate) mod fuzz;
 mod group;
 mod inspect;
 mod items;
@@ -46,9 +44,7 @@ mod recovery;
 mod remove_group;
 mod repair;
 mod repair_state;
-mod report;
 mod rewrite;
-mod rotate;
 mod salvage;
 mod scan;
 mod shared;
@@ -76,12 +72,14 @@ pub use types::{
 use crate::sys::FileSystem;
 use shared::Shared;
 use state::ShutdownMode;
+use threads::Workers;
 use writer::StepOutcome;
 
 /// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
 /// writes, as a crash would.
 pub struct Wal {
     shared: Arc<Shared>,
+    workers: Arc<Workers>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -101,7 +99,7 @@ impl Wal {
         notify: Arc<dyn Fn() + Send + Sync>,
     ) -> Result<(Self, Vec<GroupState>), WalError> {
         let has_threads = options.threads;
-        let shared = Arc::new(open::open(fs, dir, options, notify)?);
+        let (shared, workers) = open::open(fs, dir, options, notify)?;
         let groups = {
             let state = shared.state.lock();
             state
@@ -111,11 +109,12 @@ impl Wal {
                 .collect()
         };
         let wal = Self {
-            shared: shared.clone(),
+            shared: Arc::new(shared),
+            workers: Arc::new(workers),
             threads: Mutex::new(Vec::new()),
         };
         if has_threads {
-            *wal.threads.lock() = threads::spawn(&shared)?;
+            *wal.threads.lock() = threads::spawn(&wal.shared, &wal.workers)?;
         }
         Ok((wal, groups))
     }
@@ -298,9 +297,9 @@ impl Wal {
         let work = || -> Result<bool, WalError> {
             // The second argument is `idle_timeout_elapsed`. It is always true, because there is no
             // idle timer without threads.
-            let outcome = self.shared.writer.lock().step(&self.shared, true)?;
+            let outcome = self.workers.writer.lock().step(&self.shared, true)?;
             Ok(outcome == StepOutcome::Progress
-                || self.shared.preallocator.lock().step(&self.shared)?)
+                || self.workers.preallocator.lock().step(&self.shared)?)
         };
         work().unwrap_or_else(|error| {
             self.shared.fail(error);
@@ -421,4 +420,17 @@ impl Drop for Wal {
         self.shared.state.lock().closing = Some(ShutdownMode::Abandon);
         self.join_threads();
     }
+}
+
+/// The private decoders that `native/fuzz` tests.
+#[doc(hidden)]
+pub mod internals {
+    pub use super::items::{CheckpointedGroup, Item, items};
+    pub use super::rebuild::Replayer;
+    pub use super::repair::recover_or_repair;
+    pub use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
+    pub use super::salvage::SalvageScan;
+    pub use super::scan::FrameScanner;
+    pub use super::shared::{segment_numbers, segment_path};
+    pub use super::submit::parse as parse_submission;
 }

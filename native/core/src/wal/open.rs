@@ -16,6 +16,7 @@ use super::recovery::Recovered;
 use super::repair;
 use super::shared::{Shared, file_number, segment_numbers, spare_path};
 use super::state::{Spare, State};
+use super::threads::Workers;
 use super::types::{PAGE_BYTES, WalOptions};
 use super::writer::StepOutcome;
 use crate::sys::{FileSystem, OpenMode};
@@ -30,7 +31,7 @@ pub fn open(
     dir: &Path,
     options: WalOptions,
     notify: Arc<dyn Fn() + Send + Sync>,
-) -> Result<Shared, WalError> {
+) -> Result<(Shared, Workers), WalError> {
     options.validate()?;
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
@@ -59,15 +60,17 @@ pub fn open(
         wake_writer: Condvar::new(),
         has_failed: AtomicBool::new(false),
         wake_preallocator: Condvar::new(),
-        writer: Mutex::new(writer),
-        preallocator: Mutex::new(Preallocator::new(last_spare_number)),
         sync_stats: Default::default(),
         repair_state: Mutex::new(repair_state),
     };
-    begin_segment(&shared)?;
+    let workers = Workers {
+        writer: Mutex::new(writer),
+        preallocator: Mutex::new(Preallocator::new(last_spare_number)),
+    };
+    begin_segment(&shared, &workers)?;
     // Delete the file that records a repair's progress, if that repair is complete.
     repair::remove_state_if_repaired(&shared)?;
-    Ok(shared)
+    Ok((shared, workers))
 }
 
 /// Deletes unfinished spares (`.tmp`), and segments (`.log`) that are older than all recovered
@@ -121,12 +124,12 @@ fn adopt_spares(
 
 /// Prepares a spare if there is none, and starts a new segment in it. Succeeds without starting one
 /// if the disk is full.
-fn begin_segment(shared: &Shared) -> Result<(), WalError> {
+fn begin_segment(shared: &Shared, workers: &Workers) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
         // Each `step` does part of the preparation. It returns false if the disk has no space for a
         // spare of the normal size.
-        if !shared.preallocator.lock().step(shared)? {
-            shared.preallocator.lock().prepare_small(shared)?;
+        if !workers.preallocator.lock().step(shared)? {
+            workers.preallocator.lock().prepare_small(shared)?;
             break;
         }
     }
@@ -134,7 +137,7 @@ fn begin_segment(shared: &Shared) -> Result<(), WalError> {
         return Ok(());
     };
     // `rotate` writes a checkpoint to the spare and makes it the active segment.
-    match shared.writer.lock().rotate(shared, spare) {
+    match workers.writer.lock().rotate(shared, spare) {
         // The disk is full or a similar limit was reached. The writer thread retries later.
         Err(error) if error.is_resource_exhausted() => Ok(()),
         outcome => outcome.map(|outcome| debug_assert_eq!(outcome, StepOutcome::Progress)),

@@ -22,7 +22,7 @@
 //!          every valid frame after the corruption, and the next new segment starts with the terms
 //!          and votes that the scan found. (3) The repair state is durable before any segment is
 //!          changed, and every step is idempotent. (4) Segments are renamed, not deleted. The
-//!          segment in which the intact range ends stays in use, and `rotate.rs` later truncates
+//!          segment in which the intact range ends stays in use, and `writer.rs` later truncates
 //!          it, so it is copied instead.
 //! Assumes: no new segment is created before the repair reaches `Stage::Quarantined`. A replica
 //!          does not vote or acknowledge entries while `GroupState::damage` is set.
@@ -161,7 +161,7 @@ pub fn plan(
         .collect();
     let group_repair_state = |group: u32| {
         let previous = previous.iter().find(|previous| previous.group == group);
-        GroupRepairState::from_salvage(
+        salvaged_repair_state(
             group,
             previous,
             (&full_scan, &damaged_scan),
@@ -230,67 +230,6 @@ fn intact_range(
         expected_number += 1;
     }
     Ok(intact_range)
-}
-
-impl GroupRepairState {
-    /// Builds a group's repair state from the salvage scans, merged with its `previous` state from
-    /// an earlier corruption.
-    fn from_salvage(
-        group: u32,
-        previous: Option<&GroupRepairState>,
-        (full_scan, damaged_scan): (&SalvageScan, &SalvageScan),
-        checkpoint: &Checkpoint,
-        error: &WalError,
-    ) -> Self {
-        let salvaged = full_scan.groups.get(&group).copied().unwrap_or_default();
-        let unrepaired = previous.filter(|previous| !previous.repaired);
-        let previous_damage =
-            unrepaired.map_or(Damage::default(), |previous| previous.damage.clone());
-        let description = match previous_damage.description.as_str() {
-            "" => error.to_string(),
-            previous_description => format!("{error}; before: {previous_description}"),
-        };
-        let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
-        // The higher term wins. Within a term, a vote wins over zero (no vote).
-        let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
-        // The last compacted entry, after which the repaired log starts. The checkpoint has only
-        // that entry's index and term. For the time and the next revision, use the highest values
-        // that the scan found, which are upper bounds.
-        let base = checkpoint
-            .groups
-            .get(&group)
-            .filter(|item| item.compacted_index > 0)
-            .map_or(Base::default(), |item| Base {
-                index: item.compacted_index,
-                term: item.compacted_term,
-                time: salvaged.last_time,
-                next_revision: salvaged.next_revision,
-            });
-        // Use the latest Raft configuration up to the compacted index, which is certainly
-        // committed. If there is none, use the oldest one found.
-        let confs = full_scan.confs.get(&group);
-        let conf = confs.and_then(|confs| {
-            let committed = confs.range(..=base.index).next_back();
-            committed.or_else(|| confs.iter().next())
-        });
-        Self {
-            group,
-            damage: Damage {
-                description,
-                highest_index: previous_damage.highest_index.max(salvaged.last_index),
-                highest_term: term,
-                highest_term_vote: vote,
-                // True if the group cannot have acknowledged anything beyond these values.
-                is_exact: damaged_scan.is_exact(group)
-                    && unrepaired.is_none_or(|previous| previous.damage.is_exact),
-            },
-            term,
-            vote,
-            base,
-            conf: conf.map(|(index, conf)| (*index, conf.clone())),
-            repaired: false,
-        }
-    }
 }
 
 /// Moves the segments after the intact range to their quarantine paths, and copies the segment in
@@ -453,4 +392,62 @@ pub fn remove_state_if_repaired(shared: &Shared) -> Result<(), WalError> {
         *guard = None;
     }
     Ok(())
+}
+
+/// Builds a group's repair state from the salvage scans, merged with its `previous` state from
+/// an earlier corruption.
+fn salvaged_repair_state(
+    group: u32,
+    previous: Option<&GroupRepairState>,
+    (full_scan, damaged_scan): (&SalvageScan, &SalvageScan),
+    checkpoint: &Checkpoint,
+    error: &WalError,
+) -> GroupRepairState {
+    let salvaged = full_scan.groups.get(&group).copied().unwrap_or_default();
+    let unrepaired = previous.filter(|previous| !previous.repaired);
+    let previous_damage = unrepaired.map_or(Damage::default(), |previous| previous.damage.clone());
+    let description = match previous_damage.description.as_str() {
+        "" => error.to_string(),
+        previous_description => format!("{error}; before: {previous_description}"),
+    };
+    let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
+    // The higher term wins. Within a term, a vote wins over zero (no vote).
+    let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
+    // The last compacted entry, after which the repaired log starts. The checkpoint has only
+    // that entry's index and term. For the time and the next revision, use the highest values
+    // that the scan found, which are upper bounds.
+    let base = checkpoint
+        .groups
+        .get(&group)
+        .filter(|item| item.compacted_index > 0)
+        .map_or(Base::default(), |item| Base {
+            index: item.compacted_index,
+            term: item.compacted_term,
+            time: salvaged.last_time,
+            next_revision: salvaged.next_revision,
+        });
+    // Use the latest Raft configuration up to the compacted index, which is certainly
+    // committed. If there is none, use the oldest one found.
+    let confs = full_scan.confs.get(&group);
+    let conf = confs.and_then(|confs| {
+        let committed = confs.range(..=base.index).next_back();
+        committed.or_else(|| confs.iter().next())
+    });
+    GroupRepairState {
+        group,
+        damage: Damage {
+            description,
+            highest_index: previous_damage.highest_index.max(salvaged.last_index),
+            highest_term: term,
+            highest_term_vote: vote,
+            // True if the group cannot have acknowledged anything beyond these values.
+            is_exact: damaged_scan.is_exact(group)
+                && unrepaired.is_none_or(|previous| previous.damage.is_exact),
+        },
+        term,
+        vote,
+        base,
+        conf: conf.map(|(index, conf)| (*index, conf.clone())),
+        repaired: false,
+    }
 }

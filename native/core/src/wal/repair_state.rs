@@ -143,7 +143,7 @@ impl RepairState {
         fs.sync_dir(dir).map_err(WalError::io("sync", dir))
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_BYTES];
         put_u32(&mut bytes, 4, MAGIC);
         put_u32(&mut bytes, 8, VERSION);
@@ -181,7 +181,7 @@ impl RepairState {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         if !has_valid_checksum(bytes) || get_u32(bytes, 8) != VERSION {
             return None;
         }

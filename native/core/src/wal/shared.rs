@@ -11,15 +11,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
-use super::prealloc::Preallocator;
 use super::repair_state::RepairState;
 use super::state::{Segment, Spare, State};
 use super::types::{SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
-use super::writer::Writer;
 use crate::sys::FileSystem;
 
-/// Lock order: `repair_state`, then `writer` or `preallocator`, then `state`. No thread does disk
-/// I/O while it holds `state`.
+/// Lock order: `repair_state`, then one of the `Workers`, then `state`. No thread does disk I/O
+/// while it holds `state`.
 pub struct Shared {
     pub fs: Arc<dyn FileSystem>,
     pub dir: PathBuf,
@@ -36,8 +34,6 @@ pub struct Shared {
     pub write_requested: AtomicBool,
     pub wake_writer: Condvar,
     pub wake_preallocator: Condvar,
-    pub writer: Mutex<Writer>,
-    pub preallocator: Mutex<Preallocator>,
     pub sync_stats: SyncStats,
     /// Set after a corruption of the WAL, while some group has not yet recovered its lost entries.
     pub repair_state: Mutex<Option<RepairState>>,

@@ -3,17 +3,20 @@
 //! segments. If `WalOptions::threads` is false, the caller does the same work by calling
 //! `Wal::step`.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::WalError;
 use super::busy_poll::BusyPoller;
+use super::prealloc::Preallocator;
 use super::shared::Shared;
 use super::state::ShutdownMode;
-use super::writer::StepOutcome;
+use super::writer::{StepOutcome, Writer};
+use crate::panics::catch_panic;
 
 /// After this much idle time, the writer appends an empty *mark frame* (`FrameKind::Mark`). It
 /// proves to crash recovery that the previous frame was durable.
@@ -24,17 +27,24 @@ const THROTTLE_DELAY: Duration = Duration::from_millis(6);
 /// The retry interval while the disk is full.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
 
-pub fn spawn(shared: &Arc<Shared>) -> Result<Vec<JoinHandle<()>>, WalError> {
+/// The private state of the two threads. It is behind locks because `Wal::step` can do their work.
+pub struct Workers {
+    pub writer: Mutex<Writer>,
+    pub preallocator: Mutex<Preallocator>,
+}
+
+pub fn spawn(
+    shared: &Arc<Shared>,
+    workers: &Arc<Workers>,
+) -> Result<Vec<JoinHandle<()>>, WalError> {
     let dir = shared.dir.clone();
-    let start = |name: &str, body: fn(&Shared) -> Result<(), WalError>| {
-        let shared = shared.clone();
+    let start = |name: &str, body: fn(&Shared, &Workers) -> Result<(), WalError>| {
+        let (shared, workers) = (shared.clone(), workers.clone());
         let run = move || {
-            let failure = match catch_unwind(AssertUnwindSafe(|| body(&shared))) {
+            let failure = match catch_panic(|| body(&shared, &workers)) {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error,
-                Err(panic) => WalError::Panicked {
-                    message: panic_text(&*panic),
-                },
+                Err(message) => WalError::Panicked { message },
             };
             shared.fail(failure);
         };
@@ -47,22 +57,16 @@ pub fn spawn(shared: &Arc<Shared>) -> Result<Vec<JoinHandle<()>>, WalError> {
     ])
 }
 
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_default()
-}
-
 /// The writer's main loop. Submitted writes accumulate in the queue during each fsync and share the
 /// next fsync, so batching needs no timer.
-fn run_writer(shared: &Shared) -> Result<(), WalError> {
+fn run_writer(shared: &Shared, workers: &Workers) -> Result<(), WalError> {
     let mut idle_timeout_elapsed = false;
     let mut poller = BusyPoller::new(shared.options.busy_poll);
     loop {
         if shared.write_requested.swap(false, Ordering::Relaxed) {
             poller.on_work();
         }
-        let outcome = shared.writer.lock().step(shared, idle_timeout_elapsed)?;
+        let outcome = workers.writer.lock().step(shared, idle_timeout_elapsed)?;
         if outcome == StepOutcome::Idle {
             // Spin briefly before sleeping, which saves a wake-up if the next write comes soon.
             poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
@@ -107,10 +111,10 @@ fn run_writer(shared: &Shared) -> Result<(), WalError> {
     }
 }
 
-fn run_preallocator(shared: &Shared) -> Result<(), WalError> {
+fn run_preallocator(shared: &Shared, workers: &Workers) -> Result<(), WalError> {
     loop {
         let (made_progress, has_incremental_work) = {
-            let mut preallocator = shared.preallocator.lock();
+            let mut preallocator = workers.preallocator.lock();
             (
                 preallocator.step(shared)?,
                 preallocator.has_incremental_work(),
@@ -123,7 +127,7 @@ fn run_preallocator(shared: &Shared) -> Result<(), WalError> {
         if state.writer_ended {
             drop(state);
             // Delete a spare that is only partly zeroed.
-            return shared.preallocator.lock().discard_partial(shared);
+            return workers.preallocator.lock().discard_partial(shared);
         }
         if made_progress
             && has_incremental_work

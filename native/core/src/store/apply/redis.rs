@@ -1,5 +1,5 @@
 //! Executes a Redis request (one or more Redis commands, a MULTI block or a script) atomically, as
-//! one eraft command. `crate::redis` implements the Redis semantics, and accesses keys through this
+//! one eraft command. `eraft_redis` implements the Redis semantics, and accesses keys through this
 //! module's implementation of `KeyAccess`.
 //!
 //! SAFETY: an aborted request has no effects.
@@ -14,10 +14,10 @@ use super::executor::Executor;
 use super::results::RETRY_LATER;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
-use crate::redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::watch::change_log::change;
+use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
     "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
@@ -195,7 +195,7 @@ fn run_commands<'c>(
     for argv in list {
         let argv: Vec<_> = list_items(argv).collect();
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
-        let reply = request.run(name, args)?;
+        let reply = eraft_redis::run(&mut request, name, args)?;
         let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
         reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
@@ -221,7 +221,7 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Gives `crate::redis` access to the keys, and enforces ACL scopes and the cost budget.
+/// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
 struct ExecutorKeyAccess<'b, 'a> {
     executor: &'b mut Executor<'a>,
     readable: AclScope<'b>,

@@ -397,7 +397,7 @@ fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
 }
 
 /// Splits the output of `encode_stored_results` into results and data.
-pub(in crate::store) fn decode_stored_results(stored: &[u8]) -> Result<(&[u8], &[u8]), StoreError> {
+pub fn decode_stored_results(stored: &[u8]) -> Result<(&[u8], &[u8]), StoreError> {
     let (length, rest) = stored
         .split_first_chunk::<4>()
         .ok_or_else(|| StoreError::corrupted("stored session results have no length prefix"))?;

@@ -22,7 +22,7 @@ use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/log-format.md.
-pub(in crate::store) const FORMAT_VERSION: u32 = 5;
+pub const FORMAT_VERSION: u32 = 5;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -395,7 +395,7 @@ pub(super) fn identity_row_key() -> Vec<u8> {
 }
 
 /// Returns the identity in the identity row. Fails if the row names another format version.
-pub(in crate::store) fn decode_identity_row(row: &[u8]) -> Result<&[u8], StoreError> {
+pub fn decode_identity_row(row: &[u8]) -> Result<&[u8], StoreError> {
     let (&format, identity) = row.split_first_chunk::<4>().ok_or_else(|| {
         StoreError::corrupted("the identity row is too short to hold a format version")
     })?;

@@ -37,7 +37,7 @@ use crate::store::expiry::clock::ExpiryClock;
 use crate::store::txn::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 use crate::store::{KeyRange, StoreError};
 
-pub(in crate::store) const KEYSPACE_ID_BYTES: usize = 4;
+pub const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
 const VALUE_WITHOUT_TTL: u8 = 1;
 const VALUE_WITH_TTL: u8 = 2;
@@ -180,7 +180,7 @@ pub(in crate::store) fn state_key(group: u32) -> [u8; 9] {
 }
 
 /// Returns the group id if `key` is the full key of a `GroupState`.
-pub(in crate::store) fn parse_state_key(key: &[u8]) -> Option<u32> {
+pub fn parse_state_key(key: &[u8]) -> Option<u32> {
     let group = key
         .strip_prefix(&METADATA_PREFIX)?
         .strip_prefix(&STATE_TAG)?;
@@ -197,7 +197,7 @@ pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
 }
 
 /// Returns the group id if `key` is the full key of a `LogBase`.
-pub(in crate::store) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
+pub fn parse_log_base_key(key: &[u8]) -> Option<u32> {
     let group = key
         .strip_prefix(&METADATA_PREFIX)?
         .strip_prefix(&LOG_BASE_TAG)?;
@@ -213,7 +213,7 @@ pub(in crate::store) fn tombstone_key(group: u32) -> [u8; 11] {
 }
 
 /// Returns the group id if `key` is the full key of a `Tombstone`.
-pub(in crate::store) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
+pub fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
     let group = key
         .strip_prefix(&METADATA_PREFIX)?
         .strip_prefix(&TOMBSTONE_TAG)?;
@@ -276,16 +276,16 @@ fn is_valid_value(row: &[u8]) -> bool {
 
 /// A client's value, with the fields of its header.
 #[derive(Clone, Copy)]
-pub(in crate::store) struct StoredValue<'v> {
+pub struct StoredValue<'v> {
     pub(in crate::store) revision: u64,
     /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub(in crate::store) expires_at: u64,
-    pub(in crate::store) bytes: &'v [u8],
+    pub bytes: &'v [u8],
 }
 
 impl<'v> StoredValue<'v> {
     #[inline]
-    pub(in crate::store) fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
+    pub fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
         StoredValue::decode(row)
             .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
     }
@@ -317,7 +317,7 @@ impl<'v> StoredValue<'v> {
 
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
-    pub(in crate::store) fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
+    pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
         let (version, length) = match self.expires_at {
             NEVER => (VALUE_WITHOUT_TTL, HEADER_BYTES_WITHOUT_TTL),
             _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),

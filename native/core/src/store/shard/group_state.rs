@@ -14,7 +14,7 @@ const FIXED_BYTES: usize = 78;
 /// Where a group's rows are stored, and how far it has applied its log. A keyspace is a numeric
 /// prefix of RocksDB keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::store) struct GroupState {
+pub struct GroupState {
     /// The keyspace of the key-value data, and of the timers that expire keys. A split copies no
     /// data, so the groups that result from it share this keyspace.
     pub(in crate::store) data_keyspace: u32,
@@ -41,7 +41,7 @@ impl GroupState {
     ///     14  applied position (see `encode_applied`)
     ///     78  start key, then end key
     /// ```
-    pub(in crate::store) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let KeyRange { start, end, system } = &self.key_range;
         let mut value = vec![FORMAT_VERSION];
         value.extend_from_slice(&self.data_keyspace.to_le_bytes());
@@ -56,7 +56,7 @@ impl GroupState {
         value
     }
 
-    pub(in crate::store) fn decode(value: &[u8]) -> Result<GroupState, StoreError> {
+    pub fn decode(value: &[u8]) -> Result<GroupState, StoreError> {
         let corrupted = || StoreError::corrupted("a group state row is malformed");
         let (fixed, keys) = value.split_at_checked(FIXED_BYTES).ok_or_else(corrupted)?;
         let u32_at = |offset: usize| {
@@ -135,22 +135,22 @@ pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupStat
 /// Records that a group's replicas with ids up to `replica_id` were removed from this node, so that
 /// they are not created again. A replica that is later added to the node has a higher id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::store) struct Tombstone {
-    pub(in crate::store) replica_id: u64,
+pub struct Tombstone {
+    pub replica_id: u64,
     /// True until the replica's log and snapshots are deleted.
-    pub(in crate::store) is_removal_in_progress: bool,
+    pub is_removal_in_progress: bool,
 }
 
 impl Tombstone {
     /// Encodes `| replica id u64 LE | 1 if the removal is in progress, u8 |`.
-    pub(in crate::store) fn encode(&self) -> [u8; 9] {
+    pub fn encode(&self) -> [u8; 9] {
         let mut value = [0; 9];
         value[..8].copy_from_slice(&self.replica_id.to_le_bytes());
         value[8] = u8::from(self.is_removal_in_progress);
         value
     }
 
-    pub(in crate::store) fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
+    pub fn decode(value: &[u8]) -> Result<Tombstone, StoreError> {
         let (replica_id, rest) = value
             .split_first_chunk::<8>()
             .filter(|(_, rest)| rest.len() == 1)

@@ -87,10 +87,10 @@ impl Change<'_> {
 /// The header of a change log: its bounds and retention state. Stored as five little-endian u64
 /// values, in field order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::store) struct ChangeLogHead {
+pub struct ChangeLogHead {
     /// The oldest position that is still readable.
-    pub(in crate::store) floor: u64,
-    pub(in crate::store) end: u64,
+    pub floor: u64,
+    pub end: u64,
     /// The log time until which changes are recorded. Zero if recording is off.
     record_until: u64,
     /// An earlier value of `end`. It becomes `floor` once it is one retention period old.
@@ -101,7 +101,7 @@ pub(in crate::store) struct ChangeLogHead {
 
 impl ChangeLogHead {
     /// Decodes the head row. `row` is `None` if the group has never been watched.
-    pub(in crate::store) fn decode(row: Option<&[u8]>) -> Result<ChangeLogHead, StoreError> {
+    pub fn decode(row: Option<&[u8]>) -> Result<ChangeLogHead, StoreError> {
         let row = row.unwrap_or(&[0; CHANGE_LOG_HEAD_BYTES]);
         let numbers = <[[u8; 8]; 5]>::try_from(row.as_chunks().0).ok();
         match numbers.map(|numbers| numbers.map(u64::from_le_bytes)) {
@@ -139,7 +139,7 @@ impl ChangeLogHead {
 /// the end position of the log.
 ///
 /// Returns the position of that first change, and the page's bytes.
-pub(in crate::store) fn parse_page(
+pub fn parse_page(
     page_number: u64,
     row: Option<&[u8]>,
     end: u64,

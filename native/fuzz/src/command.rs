@@ -1,0 +1,382 @@
+//! Fuzz targets for client requests, and for the Raft log records (encoded entries) that carry
+//! them. Each `Decoder` has a name, a source of sample inputs, and a function that returns true if
+//! it accepted its input.
+//!
+//! They cover the parsers in batch.rs, header.rs, payload.rs, requests.rs, split.rs and record.rs.
+
+use eraft_core::command::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
+use eraft_core::command::*;
+use eraft_core::generated::command::eraft::command as fbs;
+use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_NOOP};
+use eraft_redis::parse_number;
+use flatbuffers::{FlatBufferBuilder, WIPOffset};
+
+use crate::decoder::{Decoder, Samples, Target, fix_leading_checksum, length_at, text_samples};
+
+/// The fuzz target for client requests. A `Target` is a list of decoders.
+pub(crate) const REQUESTS: Target = &[
+    Decoder::new("batch", sample_batches, fuzz_batch),
+    Decoder::new(
+        "read",
+        || vec![sample_read()],
+        |bytes| {
+            let is_key = |key: &&[u8]| (1..=KEY_BYTES_MAX).contains(&key.len());
+            parse_read(bytes)
+                .map(|read| assert_eq!(read.keys().filter(is_key).count(), read.count()))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "scan",
+        || vec![sample_scan()],
+        |bytes| {
+            parse_scan(bytes)
+                .map(|request| assert!((1..=SCAN_PAGE_ENTRIES_MAX).contains(&request.limit)))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "changes",
+        || vec![sample_changes()],
+        |bytes| {
+            // A watch requests the changes to the keys in `[first, end)`. It may begin with a scan
+            // of the current values, which continues at `next_unsent_key`.
+            parse_changes(bytes)
+                .map(|request| {
+                    assert!(
+                        request.next_unsent_key.is_empty()
+                            || request.first <= request.next_unsent_key
+                    )
+                })
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "number",
+        || text_samples(&["0", "42", "-9223372036854775808"]),
+        |text| {
+            parse_number(text)
+                .map(|number| assert_eq!(number.to_string().as_bytes(), text))
+                .is_some()
+        },
+    ),
+];
+
+pub(crate) const RECORDS: Target = &[
+    Decoder::new(
+        "records",
+        || {
+            vec![
+                [
+                    sample_record(KIND_NOOP, 1, b""),
+                    sample_record(KIND_COMMANDS, 2, b"payload"),
+                ]
+                .concat(),
+            ]
+        },
+        fuzz_records,
+    ),
+    Decoder::new(
+        "payload",
+        || vec![build_payload(&["one", "", "and a third"])],
+        |bytes| {
+            let encoded_batches: Result<Vec<_>, _> = batches(bytes).collect();
+            encoded_batches
+                .map(|encoded_batches| assert_eq!(build_payload(&encoded_batches), bytes))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "split",
+        || {
+            vec![
+                Split {
+                    group: 2,
+                    key: "key".into(),
+                    conf: "members".into(),
+                }
+                .encode(),
+            ]
+        },
+        |bytes| {
+            Split::decode(bytes)
+                .map(|split| assert_eq!(split.encode(), bytes))
+                .is_some()
+        },
+    ),
+];
+
+/// Checks the invariants of a parsed batch that execution relies on.
+fn fuzz_batch(bytes: &mut [u8]) -> bool {
+    let Ok(batch) = parse_batch(bytes) else {
+        return false;
+    };
+    let (mut commands, mut count) = (batch.commands(), 0);
+    while let Some(command) = commands.next() {
+        let sub_command_count = usize::from(command.sub_command_count);
+        assert_eq!(
+            commands
+                .by_ref()
+                .take(sub_command_count)
+                .filter(|sub_command| !sub_command.key.is_empty())
+                .count(),
+            sub_command_count
+        );
+        assert!(!command.is_condition());
+        count += 1;
+    }
+    assert_eq!(batch.count, count);
+    true
+}
+
+fn fuzz_records(bytes: &mut [u8]) -> bool {
+    // The iterator is lazy: draining it performs the repairs.
+    repair_record_checksums(bytes).for_each(drop);
+    let trusted = record::parse_trusted(bytes);
+    for view in record::records(bytes).flatten() {
+        // The loop yields only records that pass the full checks. If there is one, `parse_trusted`,
+        // which skips the checksum, must have accepted the first record.
+        assert!(trusted.is_ok());
+        assert_eq!(record::build(view.payload(), &view.header()), view.bytes());
+    }
+    record::parse(bytes).is_ok()
+}
+
+/// Fixes the checksum of each record in `bytes`, and yields the checksums.
+pub(crate) fn repair_record_checksums(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
+    std::iter::from_fn(move || {
+        // A record starts with a 4-byte checksum, followed by its length.
+        let length = record::padded_size(length_at(bytes, /* offset */ 4)?);
+        fix_leading_checksum(bytes.split_off_mut(..length)?)
+    })
+}
+
+/// Builds a record with room for 100 commands. They are numbered with revisions from `100 * index`
+/// on.
+pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
+    let header = Header {
+        kind,
+        group: 1,
+        index,
+        term: 1,
+        time: 1_000 * index,
+        first_revision: 100 * index,
+        count: 100,
+    };
+    record::build(payload, &header)
+}
+
+pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut payload = Vec::new();
+    encoded_batches
+        .iter()
+        .for_each(|batch| push_batch(&mut payload, batch.as_ref()));
+    payload
+}
+
+/// Returns batches that cover every kind of command. Each command, not counting sub-commands, takes
+/// one revision. In a `sample_record` with index 1, revisions start at 100. A session's id is the
+/// revision of its `REGISTER` command, so the first batch creates session 100, which a later batch
+/// uses.
+pub(crate) fn sample_batches() -> Samples {
+    use kind::*;
+    // The 16-byte ids of two attempts to acquire a lock.
+    let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
+    // Encodes each item as `| length u32 LE | item |`.
+    let list = |items: &[&str]| -> String {
+        items
+            .iter()
+            .map(|item| format!("{}\0\0\0{item}", item.len() as u8 as char))
+            .collect()
+    };
+    // Three lists: the readable key prefixes, the writable ones, and the command `INCR n`.
+    let redis_incr = &list(&[
+        &list(&["a", "n", "t"]),
+        &list(&["n"]),
+        &list(&["incr", "n"]),
+    ]);
+    // The id of the transaction lock that `PREPARE` creates below: participant group 1, coordinator
+    // group 1, and revision 119 (0x77), because 19 commands precede it.
+    let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
+    // A `TxnPayload` (store/txn/payload.rs): the keys that the shards of a transaction exchange.
+    let txn_payload = &[
+        lock_id,
+        // `IMPORT` reads this as log time 0 and 1 item; `RESOLVE` as chunk 0 with 1 more to come
+        "\0\0\0\0\0\0\0\0\x01\0\0\0",
+        // an item: state 2 (present), cause 0 (ordinary write), key and value lengths 1
+        "\x02\0\x01\0\x01\0\0\0",
+        "\x01\0\0\0\0\0\0\0", // revision 1
+        // the 8 bytes "for ever" are a distant u64 expiry time; then key "w" and value "1"
+        "for everw1",
+    ]
+    .concat();
+    vec![
+        // The arguments are the session and the commands. Each command is (kind, sub-command count,
+        // key, value, number).
+        build_batch(0, &[(REGISTER, 0, "", "", 0)]),
+        build_batch(0, &[(USERS, 0, "", "{}", 0)]),
+        build_batch(
+            0,
+            &[
+                (RETAIN_CHANGES, 0, "a", "", 0),
+                (PUT, 0, "a", "value", 0),
+                (PUT, 0, "b", "brief", 500),
+            ],
+        ),
+        build_batch(
+            100,
+            &[(APPEND, 0, "a", "more", 0), (INCREMENT, 0, "n", "", -3)],
+        ),
+        build_batch(
+            0,
+            &[
+                (TOUCH, 0, "a", "", 9_000),
+                (EXPIRE, 0, "b", "", 0),
+                (JOURNAL, 0, "j", "entry", 0),
+            ],
+        ),
+        build_batch(
+            0,
+            // The range deletion removes at most 2 keys from ["c", "k").
+            &[(DELETE, 0, "c", "", 0), (DELETE_RANGE, 0, "c", "k", 2)],
+        ),
+        build_batch(
+            0,
+            &[
+                (TRANSACT, 3, "", "", 0),
+                (EXISTS, 0, "a", "", 0),
+                (ABSENT, 0, "z", "", 0),
+                (PUT, 0, "t", "1", 0),
+            ],
+        ),
+        build_batch(
+            0,
+            &[
+                (TRANSACT, 2, "", "", 0),
+                (REVISION_IS, 0, "a", "", 7),
+                (VALUE_IS, 0, "t", "1", 0),
+            ],
+        ),
+        build_batch(
+            0,
+            &[
+                (RENEW, 0, "l", request_id, 5_000),
+                (UNLOCK, 0, "l", request_id, 0),
+            ],
+        ),
+        build_batch(
+            0,
+            &[
+                (LOCK, 0, "l", request_id, 5_000),
+                (LOCK, 0, "l", other_request_id, 5_000),
+            ],
+        ),
+        build_batch(
+            0,
+            &[
+                // The final 1 is the time at which the request was received.
+                (REDIS, 2, "n", redis_incr, 1),
+                // Declares a further key that the Redis command accesses.
+                (USES, 0, "a", "", 0),
+                // Any 16 bytes serve as the version of the watched key.
+                (UNCHANGED, 0, "t", request_id, 0),
+            ],
+        ),
+        // Locks "w" and "x", and requests only the value of "w". Each key is encoded as `| wants
+        // value u8 | key length u16 | key |`. The coordinator is group 1.
+        build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
+        // The final 1 is the current Raft term.
+        build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
+        build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
+        build_batch(0, &[(RESOLVE, 0, "w", txn_payload, 0)]),
+        // Any 16 bytes serve as the id of an unknown lock.
+        build_batch(0, &[(FORGET, 0, "", request_id, 0)]),
+    ]
+}
+
+/// Builds a batch from tuples of (kind, sub-command count, key, value, number). The number depends
+/// on the kind, and is for example a TTL. `session` is 0 for a batch without a session.
+fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
+    let (mut headers, mut data) = (Vec::new(), String::new());
+    for &(kind, sub_command_count, key, value, number) in commands {
+        headers.push(fbs::CommandHeader::new(
+            kind,
+            if kind == kind::REDIS {
+                flag::ACL_SCOPED
+            } else {
+                0
+            },
+            sub_command_count,
+            key.len() as u32,
+            value.len() as u32,
+            0, // reserved
+            number,
+        ));
+        data.extend([key, value]);
+    }
+    build_table(|builder| {
+        let fields = fbs::CommandBatchArgs {
+            session,
+            system: commands[0].0 == kind::USERS,
+            sequence: u64::from(session != 0),
+            // A batch that uses or registers a session needs a nonzero secret; 1 will do.
+            secret: (session != 0 || commands[0].0 == kind::REGISTER).into(),
+            commands: Some(builder.create_vector(&headers)),
+            data: Some(builder.create_vector(data.as_bytes())),
+            ..Default::default()
+        };
+        fbs::CommandBatch::create(builder, &fields)
+    })
+}
+
+/// Builds a read of the keys "a", "b" and "none".
+pub(crate) fn sample_read() -> Vec<u8> {
+    build_table(|builder| {
+        let fields = fbs::ReadBatchArgs {
+            key_lengths: Some(builder.create_vector(&[1u32, 1, 4])),
+            data: Some(builder.create_vector(b"abnone")),
+            ..Default::default()
+        };
+        fbs::ReadBatch::create(builder, &fields)
+    })
+}
+
+pub(crate) fn sample_scan() -> Vec<u8> {
+    build_table(|builder| {
+        let [first, end] = [b"a", b"z"].map(|key| Some(builder.create_vector(key)));
+        let fields = fbs::ScanRequestArgs {
+            first,
+            end,
+            limit: 3,
+            page_bytes: 100,
+            ..Default::default()
+        };
+        fbs::ScanRequest::create(builder, &fields)
+    })
+}
+
+pub(crate) fn sample_changes() -> Vec<u8> {
+    build_table(|builder| {
+        let [first, next_unsent_key, end] =
+            [b"a", b"m", b"z"].map(|key| Some(builder.create_vector(key)));
+        let fields = fbs::ChangeRequestArgs {
+            first,
+            end,
+            next_unsent_key,
+            kinds: 0xff, // every kind of change
+            page_bytes: 1_000,
+            ..Default::default()
+        };
+        fbs::ChangeRequest::create(builder, &fields)
+    })
+}
+
+/// Builds a FlatBuffers table. Fields with default values are written too, so that the fuzzer can
+/// mutate them.
+fn build_table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
+    let mut builder = FlatBufferBuilder::new();
+    builder.force_defaults(true);
+    let root = build(&mut builder);
+    builder.finish_minimal(root);
+    builder.finished_data().to_vec()
+}

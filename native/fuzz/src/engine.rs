@@ -1,0 +1,91 @@
+//! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs),
+//! hexadecimal ids and snapshot file names. Each returns true if its input was accepted. Checksums
+//! are corrected first, so that mutated input reaches the decoder.
+
+use std::path::Path;
+
+use eraft_core::engine::{ErrorCode, Hex, Identity, Incarnations, parse_id};
+use eraft_core::snapshot::{snapshot_key_from_name, snapshot_name};
+
+use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
+
+/// One fuzz target, which covers four decoders. Each has a name, a function that returns valid
+/// sample inputs, and a function that checks one input.
+pub(crate) const FILES: Target = &[
+    Decoder::new("identity", sample_identities, fuzz_identity),
+    Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
+    Decoder::new(
+        "id",
+        || text_samples(&["0123456789abcdef0123456789ABCDEF"]),
+        |bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            parse_id(&text)
+                .map(|id| assert!(text.eq_ignore_ascii_case(&Hex(&id).to_string())))
+                .is_some()
+        },
+    ),
+    Decoder::new(
+        "snapshot-name",
+        // A snapshot is named after its (group, index, term).
+        || vec![snapshot_name((1, 0xabc, 3)).into()],
+        |bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            snapshot_key_from_name(&text)
+                .map(|key| assert!(text.eq_ignore_ascii_case(&snapshot_name(key))))
+                .is_some()
+        },
+    ),
+];
+
+fn fuzz_identity(bytes: &mut [u8]) -> bool {
+    fix_trailing_checksum(bytes);
+    let decode = |bytes: &[u8]| Identity::decode(bytes, Path::new(""));
+    decode(bytes)
+        .map(|identity| assert_eq!(decode(&identity.encode()).ok(), Some(identity)))
+        .map_err(|error| {
+            assert!(matches!(
+                error.code,
+                ErrorCode::DataDamaged | ErrorCode::DataVersion
+            ))
+        })
+        .is_ok()
+}
+
+/// Fuzzes the file that lists a data directory's recent starts, its *incarnations*.
+fn fuzz_incarnations(bytes: &mut [u8]) -> bool {
+    fix_trailing_checksum(bytes);
+    let Some(mut incarnations) = Incarnations::decode(bytes) else {
+        return false;
+    };
+    // Record one more start. The arbitrary 7 replaces the random number from which its id is made.
+    incarnations.begin(7);
+    assert!(incarnations.contains(incarnations.current()));
+    assert_eq!(
+        Incarnations::decode(&incarnations.encode()),
+        Some(incarnations)
+    );
+    true
+}
+
+fn sample_identities() -> Samples {
+    vec![
+        Identity {
+            bootstrap_id: [1; 16],
+            node_id: 2,
+            directory_id: 3,
+            uninitialized: true,
+            origin_id: [4; 16],
+        }
+        .encode()
+        .into(),
+    ]
+}
+
+fn sample_incarnations() -> Samples {
+    let mut incarnations = Incarnations::default();
+    (incarnations.membership_record, incarnations.rollback_reason) =
+        ("{}".into(), "an old copy".into());
+    incarnations.begin(1);
+    incarnations.begin(u64::MAX);
+    vec![incarnations.encode()]
+}

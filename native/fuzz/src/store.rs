@@ -1,0 +1,284 @@
+//! Fuzz targets for the decoders of the store's rows (RocksDB keys and values), and for a small
+//! store that receives arbitrary command batches, reads and snapshot rows. Each check returns true
+//! if it accepted its input.
+//!
+//! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
+//! reach the following parsers. Files: staged_sessions.rs, change_log.rs, keys.rs, log_base.rs,
+//! redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
+//! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
+//! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
+
+use std::cell::Cell;
+use std::mem::ManuallyDrop;
+use std::path::Path;
+
+use eraft_core::command::parse_batch;
+use eraft_core::generated::command::eraft::command as fbs;
+use eraft_core::record::{KIND_COMMANDS, records_without_checksum_check};
+use eraft_core::store::internals::{
+    ChangeLogHead, FORMAT_VERSION, GroupState, KEYSPACE_ID_BYTES, StoredValue, Tombstone,
+    decode_identity_row, decode_stored_results, parse_log_base_key, parse_page, parse_state_key,
+    parse_tombstone_key,
+};
+use eraft_core::store::{
+    AppliedPosition, ApplyMode, LogBase, MemoryDisk, ReadTier, Store, StoreError, StoreOptions,
+};
+
+use crate::command::{
+    build_payload, sample_batches, sample_changes, sample_read, sample_record, sample_scan,
+};
+use crate::decoder::{Decoder, Samples, Target};
+
+/// Fuzzes the decoders of rows. Each `Decoder` has a name, sample inputs, and a function that
+/// checks one input.
+pub(crate) const ROWS: Target = &[
+    Decoder::new("row", sample_rows, fuzz_row),
+    Decoder::new(
+        "state",
+        || vec![GroupState::default().encode()],
+        |bytes| {
+            GroupState::decode(bytes)
+                .map(|state| assert_eq!(state.encode(), bytes))
+                .is_ok()
+        },
+    ),
+    Decoder::new(
+        "identity-row",
+        || vec![[&FORMAT_VERSION.to_le_bytes()[..], b"identity"].concat()],
+        |bytes| decode_identity_row(bytes).is_ok(),
+    ),
+    // The row that marks a removed replica.
+    Decoder::new(
+        "tombstone",
+        || {
+            vec![
+                Tombstone {
+                    replica_id: 3,
+                    is_removal_in_progress: true,
+                }
+                .encode()
+                .into(),
+            ]
+        },
+        |bytes| {
+            Tombstone::decode(bytes)
+                .map(|tombstone| {
+                    assert_eq!(Tombstone::decode(&tombstone.encode()).ok(), Some(tombstone))
+                })
+                .is_ok()
+        },
+    ),
+    // The row that says where the Raft log begins after a snapshot was installed.
+    Decoder::new(
+        "log-base",
+        || {
+            // The log index of a Raft configuration, and its encoding.
+            let configuration = (1, b"members".to_vec());
+            vec![LogBase::after(&AppliedPosition::default(), configuration).encode()]
+        },
+        |bytes| {
+            LogBase::decode(bytes)
+                .map(|base| assert_eq!(base.encode(), bytes))
+                .is_some()
+        },
+    ),
+];
+/// Executes any valid command batch, which must not fail.
+pub(crate) const EXECUTE: Decoder = Decoder::new("execute", sample_batches, |batch| {
+    parse_batch(batch)
+        .map(|_| with_store(|store| execute_and_undo(store, &[&*batch]).unwrap()))
+        .is_ok()
+})
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
+/// Sends arbitrary bytes as a get, a scan and a watch's request for changes.
+pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
+    "read-request",
+    || vec![sample_read(), sample_scan(), sample_changes()],
+    |request| with_store(|store| fuzz_read_request(store, request)),
+)
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
+/// Plants a well-formed row with arbitrary contents, as a bad Raft snapshot could.
+pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
+    fuzz_row(bytes) && with_store(|store| fuzz_forged_row(store, bytes))
+})
+.with_base_allowance(STORE_ALLOWANCE_BYTES);
+
+const GROUP: u32 = 1;
+/// The memory that a target with a store may allocate, regardless of the input's size.
+const STORE_ALLOWANCE_BYTES: usize = 16 << 20;
+/// The store is recreated after this many inputs, because overwritten rows accumulate in it.
+const USES_MAX: usize = 2_000;
+
+/// Splits a fuzz input of the form `| key length u8 | key | value |`. A key has at least the length
+/// of its keyspace id, the numeric prefix of all RocksDB keys.
+fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&length, rest) = bytes.split_first()?;
+    rest.split_at_checked(usize::from(length).max(KEYSPACE_ID_BYTES))
+}
+
+/// Passes the key to every key parser, of which at most one may accept it, and the value to every
+/// value decoder.
+fn fuzz_row(bytes: &mut [u8]) -> bool {
+    let Some((key, value)) = split_row(bytes) else {
+        return false;
+    };
+    assert!(
+        [
+            parse_state_key(key),
+            parse_log_base_key(key),
+            parse_tombstone_key(key)
+        ]
+        .iter()
+        .flatten()
+        .count()
+            <= 1
+    );
+    if let Ok(stored) = StoredValue::parse(value) {
+        let (header, _length) = stored.header();
+        let revision_bytes = 1..9;
+        assert!(value.ends_with(stored.bytes));
+        assert_eq!(header[revision_bytes.clone()], value[revision_bytes]);
+    }
+    if let Ok(head) = ChangeLogHead::decode(Some(value)) {
+        // `floor` is the oldest readable position of the change log, from which watches are served.
+        assert!(head.floor <= head.end);
+    }
+    if let Ok((results, data)) = decode_stored_results(value) {
+        // The encoding starts with a 4-byte length.
+        assert_eq!(4 + results.len() + data.len(), value.len());
+    }
+    // Parse the value as the only page of a change log. A page has a two-byte header.
+    let log_end = value.len().saturating_sub(2) as u64;
+    if let Ok((_, page)) = parse_page(/* page number */ 0, Some(value), log_end) {
+        assert!(value.ends_with(page));
+    }
+    Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
+}
+
+/// Executes `batches` as the log entry (record) at index 2, after the sample store's only entry. A
+/// record of an unknown kind follows at index 3. Its error reverts the whole call, which leaves the
+/// store unchanged for the next input.
+fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
+    const UNKNOWN_KIND: u8 = u8::MAX;
+    let records = [
+        sample_record(KIND_COMMANDS, 2, &build_payload(batches)),
+        sample_record(UNKNOWN_KIND, 3, b""),
+    ]
+    .concat();
+    let mode = ApplyMode {
+        wants_results: true,
+        no_slowdown: true,
+    };
+    match store.execute(
+        GROUP,
+        &mut records_without_checksum_check(&records).flatten(),
+        mode,
+        &mut Vec::new(),
+    ) {
+        // Execution stopped at its memory limit before index 3, so nothing was reverted. Writing
+        // the changes advances the applied index, which tells `with_store` not to reuse this store.
+        Ok(_) => store.write(GROUP, /* no_slowdown */ false).map(drop),
+        // `Busy` means that execution would have had to wait, and has changed nothing either.
+        Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Tries `request` as each kind of read. No request may make a healthy store report corruption.
+fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
+    let (snapshot, [mut read, mut page, mut changes]) = (
+        store.read_snapshot(GROUP).unwrap(),
+        [const { Vec::new() }; 3],
+    );
+    let responses = [
+        store
+            .read(&snapshot, request, ReadTier::All, &mut read)
+            .map(|_| flatbuffers::root::<fbs::ReadResult>(&read).is_ok()),
+        store
+            .scan(GROUP, request, /* now_ms */ 0, &mut page)
+            .map(|_| flatbuffers::root::<fbs::ScanPage>(&page).is_ok()),
+        store
+            .changes(GROUP, request, &mut changes)
+            .map(|_| flatbuffers::root::<fbs::ChangePage>(&changes).is_ok()),
+    ];
+    store.expire_scan_snapshots(/* now_ms */ u64::MAX);
+    for response in &responses {
+        assert!(
+            !matches!(
+                response,
+                Ok(false) | Err(StoreError::Corrupted { .. } | StoreError::Io { .. })
+            ),
+            "{response:?}"
+        );
+    }
+    responses.iter().any(Result::is_ok)
+}
+
+/// Replaces the value of one row. The store may report corruption, but must not panic.
+fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
+    thread_local!(static BATCHES: Samples = sample_batches());
+    let (db, (key, value)) = (store.raw_db(), split_row(bytes).unwrap());
+    let Some(original) = db.get(key).unwrap() else {
+        return false;
+    };
+    db.put(key, value).unwrap();
+    let changes = store.changes(GROUP, &sample_changes(), &mut Vec::new());
+    let executed = BATCHES.with(|batches| execute_and_undo(store, batches));
+    assert!(
+        matches!(executed, Ok(()) | Err(StoreError::Corrupted { .. })),
+        "{executed:?}"
+    );
+    db.put(key, original).unwrap();
+    changes.is_ok()
+}
+
+/// Runs `action` on a store that has the same state for every input.
+fn with_store<R>(action: impl FnOnce(&Store) -> R) -> R {
+    // Not dropped at thread exit, because RocksDB's own thread-locals may already be destroyed.
+    thread_local!(static CACHED_STORE: Cell<Option<(ManuallyDrop<Store>, usize)>> = const { Cell::new(None) });
+    let cached = CACHED_STORE
+        .take()
+        .map(|(store, uses)| (ManuallyDrop::into_inner(store), uses));
+    let (store, uses) = cached.unwrap_or_else(|| (sample_store(), 0));
+    let result = action(&store);
+    // Reuse the store only if `action` has applied nothing beyond the initial entry.
+    if uses < USES_MAX && store.applied(GROUP).index == 1 {
+        CACHED_STORE.set(Some((ManuallyDrop::new(store), uses + 1)));
+    }
+    result
+}
+
+fn sample_store() -> Store {
+    let options = StoreOptions {
+        cache_bytes: 1 << 20,
+        memtable_bytes: 8 << 20,
+        memory_disk: Some(MemoryDisk::new().unwrap()),
+        ..StoreOptions::default()
+    };
+    let store = Store::open(Path::new("/store"), b"fuzz", options).unwrap();
+    let record = sample_record(KIND_COMMANDS, 1, &build_payload(&sample_batches()));
+    let mode = ApplyMode {
+        wants_results: false,
+        no_slowdown: false,
+    };
+    store
+        .apply(
+            GROUP,
+            &mut records_without_checksum_check(&record).flatten(),
+            mode,
+            &mut Vec::new(),
+        )
+        .unwrap();
+    store
+}
+
+fn sample_rows() -> Samples {
+    let store = sample_store();
+    let all = store
+        .raw_db()
+        .iterator(rocksdb::IteratorMode::Start)
+        .flatten();
+    all.filter(|(key, value)| Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
+        .map(|(key, value)| [&[key.len() as u8], &key[..], &value].concat())
+        .collect()
+}

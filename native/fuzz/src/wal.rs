@@ -1,0 +1,260 @@
+//! Fuzzers for the WAL's file formats. Each is a `Decoder`: a name, a function that returns valid
+//! samples, and a function that checks one mutated input and returns true if the input was
+//! accepted. See `lib.rs` for how they are run.
+//!
+//! A segment is one WAL file. It is a chain of checksummed frames, which hold records (log entries)
+//! and items (metadata); see `layout.rs`.
+//!
+//! test/fuzz/complete.test.ts requires this file to mention every decoding function of the WAL, and
+//! its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
+//! `GroupRepairState::decode` (repair_state.rs) and `Item::decode`. `parse_submission` is
+//! `submit::parse`.
+
+use std::path::Path;
+
+use eraft_core::record::{KIND_CONF, KIND_NOOP};
+use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
+use eraft_core::wal::internals::{
+    CheckpointedGroup, FrameScanner, GroupRepairState, IntactRange, Item, RepairState, Replayer,
+    SalvageScan, Stage, items, parse_submission, recover_or_repair, segment_numbers, segment_path,
+};
+use eraft_core::wal::layout::*;
+use eraft_core::wal::{Base, Batch, Damage, HardState, WalError};
+
+use crate::command::{repair_record_checksums, sample_record};
+use crate::decoder::{Decoder, Samples, fix_checksum, fix_leading_checksum, length_at};
+
+pub(crate) const SEGMENT: Decoder = Decoder::new("segment", sample_segments, fuzz_segment);
+pub(crate) const ITEMS: Decoder = Decoder::new(
+    "items",
+    || vec![encode_items(&sample_items())],
+    |bytes| {
+        let item_list: Option<Vec<_>> = items(bytes).collect();
+        item_list
+            .map(|item_list| assert!(items(&encode_items(&item_list)).flatten().eq(item_list)))
+            .is_some()
+    },
+);
+/// Fuzzes the file named `damage`, which records the progress of a repair.
+pub(crate) const REPAIR_STATE: Decoder =
+    Decoder::new("damage-note", sample_repair_states, |bytes| {
+        fix_leading_checksum(bytes);
+        RepairState::decode(bytes)
+            .map(|repair_state| {
+                assert_eq!(
+                    RepairState::decode(&repair_state.encode()),
+                    Some(repair_state)
+                )
+            })
+            .is_some()
+    });
+/// Fuzzes the repair of a corrupted WAL. Each run may allocate 1 MiB beyond the usual memory limit,
+/// which depends on the input size.
+pub(crate) const REPAIR: Decoder =
+    Decoder::new("log-repair", sample_segments, open_and_repair).with_base_allowance(1 << 20);
+
+/// Stands in for the random value that marks a segment's frames.
+const SALT: u64 = 7;
+
+/// Runs recovery on one segment, and then the salvage scan, which reads the bytes after a
+/// corruption. Returns true if any group was recovered.
+fn fuzz_segment(bytes: &mut [u8]) -> bool {
+    fix_segment_checksums(bytes);
+    let Ok(header) = SegmentHeader::decode(bytes) else {
+        return false;
+    };
+    let (mut scanner, mut replayer) = (FrameScanner::new(bytes, header), Replayer::default());
+    replayer.begin_segment(/* segment */ 1, Path::new(""));
+    while let Some(frame) = scanner.next_frame() {
+        if frame.header.kind == FrameKind::Seal
+            || replayer
+                .apply_frame(Path::new(""), /* offset */ 0, &frame)
+                .is_err()
+        {
+            break;
+        }
+        assert!(
+            parse_submission(Batch {
+                records: frame.records.to_vec(),
+                ..Batch::default()
+            })
+            .is_ok()
+        );
+    }
+    SalvageScan::new(scanner.sequence, [header.salt].into()).scan_segment(
+        header.segment,
+        bytes,
+        scanner.offset,
+    );
+    let Ok(groups) = replayer.finish() else {
+        return false;
+    };
+    for (group_id, group) in &groups {
+        let state = group.recovered_state(*group_id);
+        assert!(state.hard_state.commit <= state.last_index);
+        assert_eq!(
+            state.sizes.len() as u64,
+            state.last_index - state.compacted_index
+        );
+    }
+    !groups.is_empty()
+}
+
+/// Checks that a WAL that was opened with repair can then be opened without it.
+fn open_and_repair(bytes: &mut [u8]) -> bool {
+    fix_segment_checksums(bytes);
+    let (fs, dir) = (MemoryFileSystem::new(), Path::new("/log"));
+    fs.create_dir(dir).unwrap();
+    write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
+    let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
+    // With a non-empty list of groups, `open` repairs a corrupted WAL and reports those groups as
+    // damaged. With an empty list, corruption is an error. Any number will do as the repair id, so
+    // `SALT` is reused.
+    let open = |groups: &[u32]| recover_or_repair(&fs, dir, list_segments, (groups, SALT));
+    open(&[1])
+        .map(|_| drop(open(&[]).unwrap()))
+        .map_err(|error| {
+            assert!(
+                matches!(
+                    error,
+                    WalError::Corrupted { .. } | WalError::UnsupportedFormat { .. }
+                ),
+                "{error}"
+            )
+        })
+        .is_ok()
+}
+
+/// Recomputes all checksums of a segment, including the chain that links its frames. The numbers
+/// are field offsets from `layout.rs`: 48 and 68 hold the previous frame's checksum, 60 the size of
+/// the body, and 64 the size of the items. Stops where the bytes run out.
+fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
+    let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
+    fix_leading_checksum(header);
+    let mut previous_checksum = get_u32(header, 48);
+    loop {
+        let frame_header = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
+        fix_checksum(frame_header, 68, previous_checksum);
+        fix_leading_checksum(frame_header);
+        let body = bytes.split_off_mut(..length_at(frame_header, 60)?)?;
+        let (items, records) = body.split_at_mut_checked(length_at(frame_header, 64)?)?;
+        let checksum = commit_checksum(frame_header, items, repair_record_checksums(records));
+        previous_checksum = fix_checksum(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, checksum);
+    }
+}
+
+fn encode_items(item_list: &[Item<'_>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    item_list.iter().for_each(|item| item.encode(&mut bytes));
+    bytes
+}
+
+/// Returns one item of each kind. The first two form a checkpoint.
+fn sample_items() -> [Item<'static>; 6] {
+    let group = 1;
+    [
+        Item::OldestSegment { segment: 1 },
+        Item::Group {
+            group,
+            item: CheckpointedGroup::default(),
+        },
+        Item::HardState {
+            group,
+            state: HardState {
+                term: 1,
+                vote: 2,
+                commit: 1,
+            },
+        },
+        Item::Conf {
+            group,
+            index: 1,
+            conf: b"members",
+        },
+        Item::Base {
+            group,
+            base: Base {
+                index: 1,
+                term: 1,
+                ..Base::default()
+            },
+            keeps_entries: false,
+        },
+        Item::RemoveGroup { group: 2 },
+    ]
+}
+
+fn sample_segments() -> Samples {
+    use FrameKind::*;
+    let items = sample_items();
+    let (first, second) = (
+        sample_record(KIND_NOOP, /* index */ 1, b""),
+        sample_record(KIND_CONF, /* index */ 2, b"members"),
+    );
+    let checkpoint = (Checkpoint, &items[..2], &[][..]);
+    vec![
+        build_segment(&[checkpoint, (Batch, &items[2..], &second), (Mark, &[], &[])]),
+        build_segment(&[
+            checkpoint,
+            (Batch, &[], &[&first[..], &second].concat()),
+            (Rewrite, &[], &first),
+        ]),
+    ]
+}
+
+/// Builds a segment from (kind, items, records) triples. `fix_segment_checksums` fills in the
+/// checksums that link the frames.
+fn build_segment(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
+    let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
+    for (sequence, &(kind, items, records)) in (1..).zip(frames) {
+        let items = encode_items(items);
+        let header = FrameHeader {
+            salt: SALT,
+            segment: 1,
+            sequence,
+            synced_sequence: sequence - 1,
+            first_index: 0,
+            last_index: 0,
+            group: 0,
+            body_bytes: (items.len() + records.len()) as u32,
+            items_bytes: items.len() as u32,
+            previous_checksum: 0,
+            kind,
+        };
+        bytes.extend([&header.encode()[..], &items, records, &encode_trailer(0)].concat());
+    }
+    let header = SegmentHeader {
+        segment: 1,
+        salt: SALT,
+        segment_bytes: bytes.len() as u64,
+        first_sequence: 1,
+        previous_checksum: 0,
+    };
+    bytes[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
+    bytes
+}
+
+fn sample_repair_states() -> Samples {
+    let group = GroupRepairState {
+        group: 1,
+        damage: Damage {
+            description: "torn".into(),
+            ..Damage::default()
+        },
+        term: 2,
+        vote: 3,
+        base: Base::default(),
+        conf: Some((4, "members".into())),
+        repaired: false,
+    };
+    vec![
+        RepairState {
+            stage: Stage::Planned,
+            id: 5,
+            intact: IntactRange::default(),
+            quarantined: vec![1, 2],
+            groups: vec![group],
+        }
+        .encode(),
+    ]
+}

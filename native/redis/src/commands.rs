@@ -1,0 +1,240 @@
+//! Dispatches Redis commands by name, and implements the generic key commands such as DEL, RENAME
+//! and SCAN.
+//!
+//! `request.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
+//! `Event`, which selects the keyspace notification that subscribers receive.
+
+use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name, validate_db_index};
+use super::expiry::{self, TimeUnit};
+use super::{Event, RedisResult, Reply, Request, command_error, glob, strings};
+
+/// The amount that every command charges to the request's cost budget, a deterministic limit on its
+/// work. One unit corresponds to copying one byte.
+const COMMAND_COST: usize = 256;
+const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
+const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
+    del unlink delex rename renamenx copy expire pexpire expireat pexpireat persist flushdb flushall publish";
+
+pub(super) fn is_write(name: &str) -> bool {
+    WRITE_COMMANDS
+        .split(' ')
+        .any(|command_name| command_name == name)
+}
+
+/// Executes one of the commands that are available to both clients and scripts.
+pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> RedisResult {
+    request.keys.charge(COMMAND_COST)?;
+    match (name, args) {
+        ("get", [key]) => strings::get(request, key),
+        ("mget", [_, ..]) => args
+            .iter()
+            .map(|key| strings::get(request, key))
+            .collect::<RedisResult<_>>()
+            .map(Reply::Array),
+        // `value_or_empty` returns (value, expiry time).
+        ("strlen", [key]) => Ok(Reply::count(strings::value_or_empty(request, key)?.0.len())),
+        ("getrange" | "substr", [key, from, to]) => {
+            strings::get_range(request, key, integer(from)?, integer(to)?)
+        }
+        ("set", [key, value, options @ ..]) => strings::set(request, name, key, value, options),
+        ("setex", [key, time, value]) => strings::set(request, name, key, value, &[b"ex", time]),
+        ("psetex", [key, time, value]) => strings::set(request, name, key, value, &[b"px", time]),
+        ("getset", [key, value]) => strings::set(request, name, key, value, &[b"get"]),
+        ("getdel", [key]) => strings::get_del(request, key),
+        ("getex", [key, options @ ..]) => expiry::get_ex(request, key, options),
+        ("mset", [_, _, ..]) => {
+            strings::set_many(request, name, args, /* only_if_none_exist */ false)
+                .map(|_| Reply::ok())
+        }
+        ("setnx", [_, _]) | ("msetnx", [_, _, ..]) => {
+            strings::set_many(request, name, args, /* only_if_none_exist */ true).map(Reply::count)
+        }
+        ("append", [key, suffix]) => strings::append(request, key, suffix),
+        ("setrange", [key, offset, patch]) => {
+            strings::set_range(request, key, integer(offset)?, patch)
+        }
+        ("incr", [key]) => strings::incr_by(request, key, 1),
+        ("decr", [key]) => strings::incr_by(request, key, -1),
+        ("incrby", [key, delta]) => strings::incr_by(request, key, integer(delta)?),
+        ("decrby", [key, delta]) => strings::decr_by(request, key, integer(delta)?),
+        ("incrbyfloat", [key, delta]) => strings::incr_by_float(request, key, delta),
+        ("del" | "unlink", [_, ..]) | ("delex", [_]) => {
+            count_and_maybe_delete(request, args, /* should_delete */ true)
+        }
+        ("delex", [key, condition, value]) => strings::delete_if(request, key, condition, value),
+        ("delex", _) => command_error("wrong number of arguments for 'delex' command"),
+        ("exists" | "touch", [_, ..]) => {
+            count_and_maybe_delete(request, args, /* should_delete */ false)
+        }
+        ("type", [key]) => Ok(Reply::status(
+            request.keys.get(key)?.map_or("none", |_| "string"),
+        )),
+        ("rename", [from, to]) => {
+            rename(request, from, to, /* overwrite */ true).map(|_| Reply::ok())
+        }
+        ("renamenx", [from, to]) => {
+            rename(request, from, to, /* overwrite */ false).map(Reply::count)
+        }
+        ("copy", [from, to, options @ ..]) => copy(request, from, to, options).map(Reply::count),
+        ("expire", [key, time, conditions @ ..]) => {
+            expiry::expire(request, name, key, TimeUnit::EX, time, conditions)
+        }
+        ("pexpire", [key, time, conditions @ ..]) => {
+            expiry::expire(request, name, key, TimeUnit::PX, time, conditions)
+        }
+        ("expireat", [key, time, conditions @ ..]) => {
+            expiry::expire(request, name, key, TimeUnit::EXAT, time, conditions)
+        }
+        ("pexpireat", [key, time, conditions @ ..]) => {
+            expiry::expire(request, name, key, TimeUnit::PXAT, time, conditions)
+        }
+        ("persist", [key]) => expiry::persist(request, key),
+        ("ttl", [key]) => expiry::ttl(request, key, TimeUnit::EX),
+        ("pttl", [key]) => expiry::ttl(request, key, TimeUnit::PX),
+        ("expiretime", [key]) => expiry::ttl(request, key, TimeUnit::EXAT),
+        ("pexpiretime", [key]) => expiry::ttl(request, key, TimeUnit::PXAT),
+        _ => dispatch_keyless(request, name, args),
+    }
+}
+
+/// Executes the commands that name no key, and rejects any call that `dispatch` did not match.
+fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> RedisResult {
+    match (name, args) {
+        ("keys", [pattern]) => matching_keys(request, pattern).map(Reply::Array),
+        ("scan", [_cursor, options @ ..]) => scan(request, options),
+        ("dbsize", []) => Ok(Reply::count(request.keys.list(b"")?.len())),
+        ("flushdb" | "flushall", [mode]) if !matches!(&*lowercase_name(mode), "sync" | "async") => {
+            command_error(SYNTAX_ERROR)
+        }
+        ("flushdb" | "flushall", [] | [_]) => {
+            // The empty prefix lists all keys. `Event::Plain` is the default, here `del`.
+            for key in request.keys.list(b"")? {
+                request.keys.delete(&key, Event::Plain)?;
+            }
+            Ok(Reply::ok())
+        }
+        ("publish", [channel, message]) => {
+            SizeLimit::CHANNEL.validate(channel.len())?;
+            SizeLimit::MESSAGE.validate(message.len())?;
+            request.keys.publish(channel, message)?;
+            Ok(Reply::Integer(0)) // subscribers are not replicated, so their number is unknown
+        }
+        ("ping", []) => Ok(Reply::status("PONG")),
+        ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
+        ("select", [index]) => validate_db_index(index).map(|()| Reply::ok()),
+        ("time", []) => {
+            // Seconds and microseconds.
+            let time_fields = [
+                request.received_at_ms / 1000,
+                request.received_at_ms % 1000 * 1000,
+            ];
+            Ok(Reply::Array(
+                time_fields
+                    .map(|field| Reply::Bulk(field.to_string().into()))
+                    .into(),
+            ))
+        }
+        // A known command with the wrong number of arguments. Only scripts get here, because
+        // the server validates a client's commands before they enter the Raft log.
+        _ if is_write(name)
+            || READ_COMMANDS
+                .split(' ')
+                .any(|command_name| command_name == name) =>
+        {
+            command_error("Wrong number of args calling Redis command from script")
+        }
+        _ => command_error("Unknown Redis command called from script"),
+    }
+}
+
+/// Implements EXISTS, and DEL if `should_delete` is set.
+fn count_and_maybe_delete(
+    request: &mut Request<'_>,
+    keys: &[&[u8]],
+    should_delete: bool,
+) -> RedisResult {
+    let mut count = 0;
+    for key in keys {
+        if request.keys.get(key)?.is_some() {
+            count += 1;
+            if should_delete {
+                request.keys.delete(key, Event::Plain)?;
+            }
+        }
+    }
+    Ok(Reply::Integer(count))
+}
+
+/// Implements RENAME, and RENAMENX if `overwrite` is false. Returns true if the key was moved.
+fn rename(request: &mut Request<'_>, from: &[u8], to: &[u8], overwrite: bool) -> RedisResult<bool> {
+    let Some(entry) = request.keys.get(from)? else {
+        return command_error("no such key");
+    };
+    if from == to || (!overwrite && request.keys.get(to)?.is_some()) {
+        return Ok(false);
+    }
+    request.keys.delete(from, Event::RenameFrom)?;
+    request.put(to, &entry.value, entry.expires, Event::RenameTo)?;
+    Ok(true)
+}
+
+fn copy(request: &mut Request<'_>, from: &[u8], to: &[u8], options: &[&[u8]]) -> RedisResult<bool> {
+    let (mut overwrite, mut options) = (false, options.iter());
+    while let Some(option) = options.next() {
+        match lowercase_name(option).as_str() {
+            "replace" => overwrite = true,
+            "db" => options
+                .next()
+                .map_or(command_error(SYNTAX_ERROR), |index| {
+                    validate_db_index(index)
+                })?,
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    if from == to {
+        return command_error("source and destination objects are the same");
+    }
+    match request.keys.get(from)? {
+        Some(entry) if overwrite || request.keys.get(to)?.is_none() => {
+            request.put(to, &entry.value, entry.expires, Event::CopyTo)?;
+            Ok(true)
+        }
+        _ => Ok(false),
+    }
+}
+
+fn matching_keys(request: &mut Request<'_>, pattern: &[u8]) -> RedisResult<Vec<Reply>> {
+    let prefix = glob::literal_prefix(pattern);
+    let (pattern_suffix, mut matches) = (&pattern[prefix.len()..], Vec::new());
+    for key in request.keys.list(prefix)? {
+        // Charge the cost budget for the match.
+        request.keys.charge(key.len() * pattern_suffix.len())?;
+        if glob::matches(pattern_suffix, &key[prefix.len()..]) {
+            matches.push(Reply::Bulk(key));
+        }
+    }
+    Ok(matches)
+}
+
+/// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
+fn scan(request: &mut Request<'_>, options: &[&[u8]]) -> RedisResult {
+    let (mut pattern, mut type_filter_matches) = (&b"*"[..], true);
+    for option in options.chunks(2) {
+        match (lowercase_name(option[0]).as_str(), option.get(1)) {
+            ("match", Some(value)) => pattern = value,
+            ("type", Some(value)) => type_filter_matches = lowercase_name(value) == "string",
+            ("count", Some(value)) if integer(value)? > 0 => {}
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    let keys = if type_filter_matches {
+        matching_keys(request, pattern)?
+    } else {
+        Vec::new()
+    };
+    Ok(Reply::Array(vec![
+        // Cursor 0 tells the client that the scan is complete.
+        Reply::Bulk("0".into()),
+        Reply::Array(keys),
+    ]))
+}

@@ -1,0 +1,21 @@
+//! The two ways in which a command fails.
+
+use super::Reply;
+
+pub enum RedisError {
+    /// This command failed and changed nothing. A transaction continues, and a script may catch the
+    /// error.
+    Error(String),
+    /// The whole request failed and must be rolled back.
+    Abort(&'static str),
+}
+
+pub type RedisResult<T = Reply> = Result<T, RedisError>;
+
+pub const BUDGET_EXCEEDED: RedisError = RedisError::Abort(
+    "ERR the command, script or transaction needs too many instructions or too much memory; nothing was changed. Divide the work",
+);
+
+pub(crate) fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
+    Err(RedisError::Error(format!("ERR {message}")))
+}

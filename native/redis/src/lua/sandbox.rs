@@ -1,0 +1,352 @@
+//! The Lua sandbox. Each thread that runs scripts has one interpreter, which calls back into Rust
+//! to allocate memory, to charge work to the script's cost budget, and to call functions of the
+//! *host* (`ScriptHost`).
+//!
+//! All memory of the interpreter is in an *arena*, so restoring a copy of the arena (an *image*)
+//! resets the interpreter. The *prelude* (`prelude.lua`) sets up the globals, and returns the
+//! function that runs a script, here called `main`.
+//!
+//! Lua raises errors with `longjmp`, and the cost meter aborts scripts the same way. A jump skips
+//! Rust destructors, so the callbacks own no values. They do their work in helper functions that
+//! return before any jump.
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::ffi::{CStr, c_void};
+use std::mem::replace;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::ptr::null_mut;
+
+use mlua_sys::*;
+
+use super::arena::{Arena, ArenaImage};
+use super::value::DEPTH_MAX;
+use super::{RedisError, RedisResult, ScriptHost, Value, meter, script_error};
+use crate::{BUDGET_EXCEEDED, command_error};
+
+const PRELUDE: &[u8] = include_bytes!("prelude.lua");
+const COMPILE_ERROR: &str = "Error compiling script (new function)";
+/// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
+const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+thread_local! {
+    static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
+}
+
+/// Returns the cost of looking up a script in the cache (its length) and of resetting the arena (a
+/// constant). One unit of cost corresponds to copying one byte.
+pub fn startup_cost(source: &[u8]) -> usize {
+    2048 + source.len()
+}
+
+/// Compiles a script without running it, and returns any compile error.
+pub fn check_compiles(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
+    SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, host))
+}
+
+/// Runs a script. The script gets its arguments from `host` and passes its result to `host`.
+pub fn run(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
+    SANDBOX.with_borrow_mut(|sandbox| {
+        sandbox.load(code, host)?;
+        sandbox.call(host)
+    })
+}
+
+struct Sandbox {
+    lua: *mut lua_State,
+    /// Owned by the sandbox. The interpreter holds the same pointer as its allocator's user data.
+    callback_state: *mut CallbackState,
+    /// The arena after the prelude has run, with the prelude's `main` function on the stack.
+    initial_image: ArenaImage,
+    /// The cache of compiled scripts, keyed by source code. Each value is an image with the
+    /// compiled script on the stack above `main`, and the cost of compiling it.
+    compiled: HashMap<Vec<u8>, (ArenaImage, usize)>,
+    compiled_bytes: usize,
+}
+
+struct CallbackState {
+    arena: Arena,
+    /// The results of a host call, which `call_host` pushes onto the Lua stack.
+    results: Vec<Value<'static>>,
+    /// Points to a `RunningScript` during `Sandbox::run_metered`, and is null otherwise.
+    running: *mut c_void,
+}
+
+struct RunningScript<'h> {
+    host: &'h mut dyn ScriptHost,
+    /// The number of arena bytes that were already charged.
+    charged_bytes: usize,
+    /// The total that was charged for the interpreter's own work and memory.
+    cost: usize,
+    /// Set once the script must be aborted.
+    abort_reason: Option<AbortReason>,
+}
+
+enum AbortReason {
+    Error(RedisError),
+    /// The payload of a panic in the host. The panic resumes once Lua is off the call stack.
+    Panic(Box<dyn Any + Send>),
+}
+
+impl Sandbox {
+    fn new() -> Sandbox {
+        let callback_state = Box::into_raw(Box::new(CallbackState {
+            arena: Arena::new(),
+            results: Vec::new(),
+            running: null_mut(),
+        }));
+        // SAFETY: `callback_state` lives as long as the interpreter. The unprotected calls can fail
+        // only by running out of memory, and the arena is empty.
+        unsafe {
+            let lua = lua_newstate(allocate, callback_state.cast());
+            // No garbage collection: restoring an image frees all memory of a script.
+            lua_gc(lua, LUA_GCSTOP, 0);
+            // Grow the stack once, not in every script. Each level of table nesting gets three
+            // slots: two that `call_host` needs, and one as headroom.
+            lua_checkstack(lua, 3 * DEPTH_MAX);
+            for open_library in [
+                luaopen_base,
+                luaopen_table,
+                luaopen_string,
+                luaopen_math,
+                luaopen_debug,
+            ] {
+                lua_pushcfunction(lua, open_library);
+                lua_call(lua, 0, 0);
+            }
+            // Error messages show the prelude's source name as "library".
+            assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
+            // The prelude's two arguments: its `host` function, and the value of `cjson.null`.
+            lua_pushcfunction(lua, call_host);
+            lua_pushlightuserdata(lua, null_mut());
+            assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the Lua prelude failed");
+            let initial_image = (*callback_state).arena.image();
+            Sandbox {
+                lua,
+                callback_state,
+                initial_image,
+                compiled: HashMap::new(),
+                compiled_bytes: 0,
+            }
+        }
+    }
+
+    /// Resets the interpreter to the state in which it has compiled only this script. A cache hit
+    /// is charged the same cost as compiling, because all replicas must compute the same cost
+    /// although their caches differ.
+    fn load(&mut self, code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
+        if code.starts_with(b"\x1b") {
+            // Reject bytecode, because Lua does not verify it.
+            return command_error(format!("{COMPILE_ERROR}: a script must be text"));
+        }
+        // SAFETY: the interpreter is not running, and the images belong to its arena. Compiling is
+        // a protected call, and leaves a string on the stack if it fails.
+        unsafe {
+            if let Some((image, cost)) = self.compiled.get(code) {
+                (*self.callback_state).arena.restore(image);
+                return host.charge(*cost);
+            }
+            (*self.callback_state).arena.restore(&self.initial_image);
+            let (status, cost) =
+                self.run_metered(host, |lua| compile(lua, code, c"@user_script"))?;
+            if status != 0 {
+                let message = CStr::from_ptr(lua_tostring(self.lua, -1)).to_string_lossy();
+                return command_error(format!("{COMPILE_ERROR}: {message}"));
+            }
+            if self.compiled_bytes > COMPILED_BYTES_MAX {
+                (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
+            }
+            self.compiled_bytes += code.len() + (*self.callback_state).arena.used_bytes();
+            self.compiled
+                .insert(code.to_vec(), ((*self.callback_state).arena.image(), cost));
+        }
+        Ok(())
+    }
+
+    /// Runs the script. Must directly follow `load`.
+    fn call(&mut self, host: &mut dyn ScriptHost) -> RedisResult<()> {
+        // SAFETY: `main` and the script are on the stack. The next use of the sandbox starts with
+        // `load`, which restores the arena.
+        let (status, _) = unsafe {
+            let outcome = self.run_metered(host, |lua| lua_pcall(lua, 1, 0, 0));
+            (*self.callback_state).results.clear();
+            // Returns memory to the OS if the script used a lot.
+            (*self.callback_state).arena.trim();
+            outcome?
+        };
+        // `main` catches all script errors, so a failure here means that a resource limit was
+        // reached.
+        (status == 0).then_some(()).ok_or(BUDGET_EXCEEDED)
+    }
+
+    /// Runs `work` under the cost meter, which counts the interpreter's work and aborts it when the
+    /// budget is spent. Returns the Lua status code of `work` (0 for success) and the cost.
+    ///
+    /// # Safety
+    /// `work` must be a single protected call. After an error, the arena must be restored before
+    /// the interpreter is used again.
+    unsafe fn run_metered(
+        &mut self,
+        host: &mut dyn ScriptHost,
+        work: impl Fn(*mut lua_State) -> i32,
+    ) -> RedisResult<(i32, usize)> {
+        let (mut status, callback_state) = (0, self.callback_state);
+        let mut running = RunningScript {
+            host,
+            charged_bytes: 0,
+            cost: 0,
+            abort_reason: None,
+        };
+        // SAFETY: the callbacks run only within this block, which does not access `running` while
+        // they do.
+        unsafe {
+            running.charged_bytes = (*callback_state).arena.used_bytes();
+            (*callback_state).running = (&raw mut running).cast();
+            meter::run(
+                &mut || status = work(self.lua),
+                charge_callback,
+                callback_state.cast(),
+            );
+            charge_callback(callback_state.cast()); // charge the remaining cost
+            (*callback_state).running = null_mut();
+        }
+        match running.abort_reason {
+            Some(AbortReason::Panic(panic)) => resume_unwind(panic),
+            Some(AbortReason::Error(error)) => Err(error),
+            None => Ok((status, running.cost)),
+        }
+    }
+}
+
+impl Drop for Sandbox {
+    fn drop(&mut self) {
+        // SAFETY: the pointer came from `Box::into_raw`. The interpreter owns nothing outside the
+        // arena, so `lua_close` is not needed.
+        drop(unsafe { Box::from_raw(self.callback_state) });
+    }
+}
+
+impl RunningScript<'_> {
+    /// Charges for the memory and work used since the last call, then runs `work`. `Err` holds a
+    /// message to raise as a Lua error. If the script must be aborted instead, `abort_reason` is
+    /// set and the message is empty.
+    fn charge_and_run<T>(
+        &mut self,
+        arena: &Arena,
+        work: impl FnOnce(&mut dyn ScriptHost) -> RedisResult<T>,
+    ) -> Result<T, String> {
+        if self.abort_reason.is_none() {
+            let pending_cost = meter::take_cost() + arena.used_bytes()
+                - replace(&mut self.charged_bytes, arena.used_bytes());
+            self.cost += pending_cost;
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                self.host.charge(pending_cost)?;
+                match arena.is_exhausted() {
+                    true => Err(BUDGET_EXCEEDED),
+                    false => work(self.host),
+                }
+            }));
+            self.abort_reason = match outcome {
+                Ok(Ok(result)) => return Ok(result),
+                Ok(Err(RedisError::Error(message))) => return Err(message),
+                Ok(Err(error)) => Some(AbortReason::Error(error)),
+                Err(panic) => Some(AbortReason::Panic(panic)),
+            };
+        }
+        Err(String::new())
+    }
+}
+
+/// Compiles `code`, and pushes the resulting function or an error message.
+unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
+    // SAFETY: `luaL_loadbuffer` is a protected call.
+    unsafe { luaL_loadbuffer(lua, code.as_ptr().cast(), code.len(), name.as_ptr()) }
+}
+
+unsafe extern "C" fn allocate(
+    callback_state: *mut c_void,
+    block: *mut c_void,
+    old_size: usize,
+    new_size: usize,
+) -> *mut c_void {
+    // SAFETY: `callback_state` is the pointer that was passed to `lua_newstate`. The arena is never
+    // borrowed across a call that allocates.
+    unsafe {
+        (*callback_state.cast::<CallbackState>())
+            .arena
+            .resize(block.cast(), old_size, new_size)
+            .cast()
+    }
+}
+
+/// Called by the cost meter to charge the work that it has counted. Returns true if the script may
+/// continue, and false to make the meter abort it.
+unsafe extern "C" fn charge_callback(callback_state: *mut c_void) -> bool {
+    let callback_state = callback_state.cast::<CallbackState>();
+    // SAFETY: this runs only within `Sandbox::run_metered`. The only other user of `running` is
+    // `dispatch_host_call`, which takes the pointer out and leaves null in the meantime.
+    unsafe {
+        let running = (*callback_state)
+            .running
+            .cast::<RunningScript<'_>>()
+            .as_mut();
+        running.is_none_or(|running| {
+            running
+                .charge_and_run(&(*callback_state).arena, |_| Ok(()))
+                .is_ok()
+        })
+    }
+}
+
+/// Calls the host with the arguments on the Lua stack, and stores its return values in `results`.
+/// On failure, stores the error message there and returns false. Never exits by `longjmp`.
+unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackState) -> bool {
+    // SAFETY: reading values allocates nothing in Lua, and `charge_callback` never aborts while
+    // `running` is null. The borrowed values do not outlive this call.
+    unsafe {
+        let running = replace(&mut (*callback_state).running, null_mut());
+        let outcome = (*running.cast::<RunningScript<'_>>()).charge_and_run(
+            &(*callback_state).arena,
+            |host| {
+                let read = |stack_index| Value::read(lua, stack_index, DEPTH_MAX, host);
+                match &(1..=lua_gettop(lua))
+                    .map(read)
+                    .collect::<RedisResult<Vec<_>>>()?[..]
+                {
+                    [Value::Text(name), args @ ..] => host.call(name, args),
+                    _ => script_error("no such function"),
+                }
+            },
+        );
+        (*callback_state).running = running;
+        let succeeded = outcome.is_ok();
+        (*callback_state).results = outcome.unwrap_or_else(|message| vec![Value::text(message)]);
+        succeeded
+    }
+}
+
+/// The prelude's `host(name, …)` function.
+unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
+    // SAFETY: the prelude calls this function only while a script runs. Stack space is reserved
+    // first. No local value has a destructor.
+    unsafe {
+        // Reading a table takes two slots, a key and a value, per level of nesting.
+        luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
+        let mut callback_state = null_mut();
+        lua_getallocf(lua, &mut callback_state);
+        let callback_state = callback_state.cast::<CallbackState>();
+        let succeeded = dispatch_host_call(lua, callback_state);
+        // If the host call has set `abort_reason`, `charge_callback` now returns false, and the
+        // meter jumps out of the script.
+        meter::charge_pending();
+        let results = &(*callback_state).results;
+        for result in results {
+            result.push(lua);
+        }
+        if !succeeded {
+            lua_error(lua);
+        }
+        results.len() as i32
+    }
+}

@@ -1,0 +1,78 @@
+//! Redis replies and their RESP2 and RESP3 encodings.
+
+use std::io::Write;
+
+pub enum Reply {
+    Null,
+    Status(Vec<u8>),
+    Error(Vec<u8>),
+    Integer(i64),
+    Bulk(Vec<u8>),
+    Array(Vec<Reply>),
+    Boolean(bool),
+    Double(f64),
+    /// Alternating keys and values.
+    Map(Vec<Reply>),
+    Set(Vec<Reply>),
+}
+
+impl Reply {
+    pub(super) fn status(text: &str) -> Reply {
+        Reply::Status(text.into())
+    }
+
+    pub(super) fn ok() -> Reply {
+        Reply::status("OK")
+    }
+
+    /// Returns an integer reply. `count` may also be a `bool`, which becomes 0 or 1.
+    pub(super) fn count(count: impl Into<usize>) -> Reply {
+        Reply::Integer(count.into() as i64)
+    }
+
+    pub fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
+        match self {
+            Reply::Null if resp3 => write_line(b'_', b"", out),
+            Reply::Null => write_number('$', -1, out),
+            Reply::Status(text) => write_line(b'+', text, out),
+            Reply::Error(text) => write_line(b'-', text, out),
+            Reply::Integer(integer) => write_number(':', *integer, out),
+            Reply::Bulk(bytes) => {
+                write_number('$', bytes.len() as i64, out);
+                out.extend_from_slice(bytes);
+                out.extend_from_slice(b"\r\n");
+            }
+            Reply::Boolean(boolean) if resp3 => {
+                write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
+            }
+            Reply::Boolean(boolean) => write_number(':', (*boolean).into(), out),
+            Reply::Double(double) => match double.to_string().to_lowercase() {
+                text if resp3 => write_line(b',', text.as_bytes(), out),
+                text => Reply::Bulk(text.into()).encode(resp3, out),
+            },
+            Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
+                let count = items.len() as i64;
+                match self {
+                    Reply::Map(_) if resp3 => write_number('%', count / 2, out),
+                    Reply::Set(_) if resp3 => write_number('~', count, out),
+                    _ => write_number('*', count, out),
+                }
+                items.iter().for_each(|item| item.encode(resp3, out));
+            }
+        }
+    }
+}
+
+fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {
+    write!(out, "{type_prefix}{number}\r\n").expect("writing to a Vec cannot fail");
+}
+
+/// Writes a one-line reply. Line breaks in `text` would end it early, so they become spaces.
+fn write_line(type_prefix: u8, text: &[u8], out: &mut Vec<u8>) {
+    out.push(type_prefix);
+    out.extend(text.iter().map(|&byte| match byte {
+        b'\r' | b'\n' => b' ',
+        _ => byte,
+    }));
+    out.extend_from_slice(b"\r\n");
+}

@@ -1,0 +1,107 @@
+//! What a command can access: the stored keys, and the request's time and cost budget.
+
+use super::arguments::validate_key_value;
+use super::{RedisResult, Reply};
+
+/// A key's value and metadata (not a Raft log entry).
+pub struct Entry {
+    pub value: Vec<u8>,
+    /// The shard's command counter at the time the value was last written, like etcd's
+    /// `mod_revision`.
+    pub revision: u64,
+    /// The expiry time in TTL time, a clock that the leader advances through the Raft log. `None`
+    /// if the key has no TTL.
+    pub expires: Option<u64>,
+}
+
+/// The cause of a key's change. It is recorded with the change, and
+/// `ts/server/redis/keyspace-events.ts` maps it to a Redis keyspace notification. The value 1 is
+/// skipped here: it is reserved for a key's expiry, which no Redis command causes.
+#[derive(Clone, Copy)]
+pub enum Event {
+    /// A write that needs no special name: its notification is `set`, `del` or `expire`, depending
+    /// on what changed.
+    Plain = 0,
+    /// A SET that also gives the key a TTL.
+    SetExpiring = 2,
+    IncrBy,
+    IncrByFloat,
+    Append,
+    SetRange,
+    RenameFrom,
+    RenameTo,
+    CopyTo,
+    Persist,
+}
+
+/// A request's access to the stored keys.
+pub trait KeyAccess {
+    /// Returns the current TTL time.
+    fn now(&self) -> u64;
+    /// Converts `time` from the TTL time of the executing shard to that of the shard that owns
+    /// `key`. Each shard has its own TTL time. The two shards differ only in a cross-shard
+    /// transaction, so by default `time` is returned unchanged.
+    fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
+        time
+    }
+    fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>>;
+    /// Returns all keys that start with `prefix`, in order.
+    fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>>;
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()>;
+    /// Deletes a key, which must exist.
+    fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
+    /// Sets or clears the expiry time of a key, which must exist.
+    fn set_expiry(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> RedisResult<()>;
+    fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()>;
+    /// Charges `cost` to the request's budget, a deterministic limit on its work. One unit
+    /// corresponds to copying one byte. Fails with `BUDGET_EXCEEDED` once the budget is spent.
+    fn charge(&mut self, cost: usize) -> RedisResult<()>;
+}
+
+/// The context in which one client request executes.
+pub struct Request<'k> {
+    /// The stored data and the request's cost budget.
+    pub keys: &'k mut dyn KeyAccess,
+    /// The Unix time at which a node received the request, by the cluster's clocks. It is part of
+    /// the log entry, so all replicas use the same value for TIME and for absolute expiry times.
+    pub received_at_ms: i64,
+}
+
+/// Returns a stored key's value as a bulk string, or null if the key does not exist.
+pub(super) fn value_or_null(entry: Option<Entry>) -> Reply {
+    entry.map_or(Reply::Null, |entry| Reply::Bulk(entry.value))
+}
+
+impl Request<'_> {
+    /// Returns a token for WATCH, which changes whenever the key's value is written or its expiry
+    /// time changes.
+    pub fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
+        let entry = self.keys.get(key)?;
+        // Expiry times are relative to a shard's own clock. Convert to the clock of the key's
+        // shard, so that the token is the same even if another shard executes the request, as in a
+        // cross-shard transaction.
+        let shard_time = |expires| self.keys.to_shard_time(key, expires);
+        let revision_and_expiry = entry.map_or([0; 2], |entry| {
+            [entry.revision, entry.expires.map_or(0, shard_time)]
+        });
+        Ok(revision_and_expiry.map(u64::to_le_bytes).concat())
+    }
+
+    /// Validates the key and the value's size, and then writes them.
+    pub(super) fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()> {
+        validate_key_value(key, value.len())?;
+        self.keys.put(key, value, expires, event)
+    }
+}

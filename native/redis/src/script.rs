@@ -1,0 +1,237 @@
+//! EVAL: passes arguments to a Lua script, executes the commands that it calls, and converts its
+//! result to a reply.
+//!
+//! All work is *charged* to the request's cost budget, a deterministic limit on how much it may do.
+//! `Request::keys` holds that budget and gives access to the stored data; it is unrelated to the
+//! script's KEYS.
+
+use super::arguments::{SizeLimit, integer, lowercase_name};
+use super::commands::{dispatch, is_write};
+use super::lua::{self, ScriptHost, VALUE_COST, Value};
+use super::{RedisError, RedisResult, Reply, Request, command_error};
+
+/// The length of the longest number in a reply, which is printed without an exponent.
+const DOUBLE_BYTES_MAX: usize = 330;
+/// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
+/// effect. The empty string allows `flags=` with no value.
+const SHEBANG_FLAGS: [&str; 6] = [
+    "",
+    "no-writes",
+    "allow-oom",
+    "allow-stale",
+    "no-cluster",
+    "allow-cross-slot-keys",
+];
+
+pub(super) fn eval(
+    request: &mut Request<'_>,
+    source: &[u8],
+    key_count: &[u8],
+    keys_and_args: &[&[u8]],
+    is_read_only: bool,
+) -> RedisResult {
+    let Ok(key_count) = usize::try_from(integer(key_count)?) else {
+        return command_error("Number of keys can't be negative");
+    };
+    let Some((key_names, args)) = keys_and_args.split_at_checked(key_count) else {
+        return command_error("Number of keys can't be greater than number of args");
+    };
+    let (code, no_writes) = strip_shebang(request, source)?;
+    let mut script = Script {
+        request,
+        source,
+        input: [key_names, args],
+        is_read_only: is_read_only || no_writes,
+        resp3: false,
+        reply: Reply::Null,
+    };
+    lua::run(code, &mut script)?;
+    Ok(script.reply)
+}
+
+/// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The source is
+/// not stored here, but by the node that received the command.
+pub(super) fn script_load(request: &mut Request<'_>, source: &[u8]) -> RedisResult {
+    lua::check_compiles(strip_shebang(request, source)?.0, request)?;
+    Ok(Reply::Bulk(lua::sha1(source).into()))
+}
+
+/// Validates the script's size and shebang line. Returns the code after the shebang, and
+/// whether the `no-writes` flag is set.
+fn strip_shebang<'s>(request: &mut Request<'_>, source: &'s [u8]) -> RedisResult<(&'s [u8], bool)> {
+    SizeLimit::SCRIPT.validate(source.len())?;
+    request.keys.charge(lua::startup_cost(source))?;
+    if !source.starts_with(b"#!") {
+        return Ok((source, false));
+    }
+    let Some(end) = source.iter().position(|&byte| byte == b'\n') else {
+        return command_error("Invalid script shebang");
+    };
+    let line = String::from_utf8_lossy(&source[..end]);
+    let mut tokens = line.split_ascii_whitespace();
+    if tokens.next() != Some("#!lua") {
+        return command_error(format!("Unexpected engine in script shebang: {line}"));
+    }
+    for token in tokens {
+        let Some(flags) = token.strip_prefix("flags=") else {
+            return command_error(format!("Unknown lua shebang option: {token}"));
+        };
+        if let Some(flag) = flags.split(',').find(|flag| !SHEBANG_FLAGS.contains(flag)) {
+            return command_error(format!("Unexpected flag in script shebang: {flag}"));
+        }
+    }
+    Ok((&source[end..], line.contains("no-writes")))
+}
+
+/// Lets Lua call the helpers that do not access keys: `cjson`, `bit`, `math`, pattern matching and
+/// SHA-1 (`lua/library.rs`).
+impl ScriptHost for Request<'_> {
+    fn charge(&mut self, cost: usize) -> RedisResult<()> {
+        self.keys.charge(cost)
+    }
+
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
+        lua::call_library(self, name, args)
+    }
+}
+
+/// One execution of a script. The Lua side (`lua/prelude.lua`) passes the name of an operation to
+/// `call`: `input` fetches KEYS and ARGV, `command` runs a Redis command, `setresp` selects the
+/// protocol version, and `return` or `fail` delivers the result.
+struct Script<'s, 'k> {
+    request: &'s mut Request<'k>,
+    source: &'s [u8],
+    /// KEYS and ARGV.
+    input: [&'s [&'s [u8]]; 2],
+    is_read_only: bool,
+    /// True after `redis.setresp(3)`.
+    resp3: bool,
+    reply: Reply,
+}
+
+impl ScriptHost for Script<'_, '_> {
+    fn charge(&mut self, cost: usize) -> RedisResult<()> {
+        self.request.keys.charge(cost)
+    }
+
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
+        match (name, args) {
+            (b"input", _) => {
+                let list = |argv: &[&[u8]]| Value::list(argv.iter().map(|arg| Value::text(*arg)));
+                return Ok(self.input.map(list).into());
+            }
+            (b"command", _) => {
+                let reply = match self.run_command(args) {
+                    Err(RedisError::Error(text)) => Reply::Error(text.into()),
+                    other => other?,
+                };
+                let has_failed = Value::Boolean(matches!(reply, Reply::Error(_)));
+                return Ok(vec![self.reply_to_lua(reply), has_failed]);
+            }
+            (b"setresp", [Value::Number(version @ (2.0 | 3.0))]) => self.resp3 = *version == 3.0,
+            (b"setresp", _) => return lua::script_error("RESP version must be 2 or 3."),
+            (b"return", [value]) => self.reply = self.lua_to_reply(value)?,
+            (b"fail", [Value::Text(message)]) => {
+                let suffix = format!(" script: {}", lua::sha1(self.source));
+                self.reply = Reply::Error([message, suffix.as_bytes()].concat());
+            }
+            _ => return self.request.call(name, args),
+        }
+        Ok(Vec::new())
+    }
+}
+
+impl Script<'_, '_> {
+    fn run_command(&mut self, args: &[Value<'_>]) -> RedisResult {
+        let Some(argv) = args.iter().map(Value::as_bytes).collect::<Option<Vec<_>>>() else {
+            return command_error("Lua redis lib command arguments must be strings or integers");
+        };
+        let argv: Vec<&[u8]> = argv.iter().map(|arg| &**arg).collect();
+        self.charge(argv.iter().map(|arg| arg.len()).sum())?;
+        let [name, args @ ..] = &argv[..] else {
+            return command_error("Please specify at least one argument for this redis lib call");
+        };
+        let name = lowercase_name(name);
+        if self.is_read_only && is_write(&name) {
+            return command_error("Write commands are not allowed from read-only scripts.");
+        }
+        dispatch(self.request, &name, args)
+    }
+
+    fn reply_to_lua(&self, reply: Reply) -> Value<'static> {
+        let field = |name: &str, text| Value::Table(vec![(Value::text(name), Value::text(text))]);
+        match reply {
+            Reply::Null if self.resp3 => Value::Nil,
+            Reply::Null => Value::Boolean(false),
+            Reply::Boolean(boolean) => Value::Boolean(boolean),
+            Reply::Status(text) => field("ok", text),
+            Reply::Error(text) => field("err", text),
+            Reply::Integer(number) => Value::Number(number as f64),
+            Reply::Double(number) => Value::Number(number),
+            Reply::Bulk(bytes) => Value::text(bytes),
+            Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
+                Value::list(items.into_iter().map(|item| self.reply_to_lua(item)))
+            }
+        }
+    }
+
+    fn lua_to_reply(&mut self, value: &Value<'_>) -> RedisResult {
+        Ok(match value {
+            Value::Boolean(boolean) if self.resp3 => Reply::Boolean(*boolean),
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::Number(number) => Reply::Integer(*number as i64),
+            Value::Text(text) => Reply::Bulk(self.copy_charged(text)?),
+            Value::Table(pairs) => self.table_to_reply(pairs)?,
+            Value::TooDeep => Reply::Error("ERR reached lua stack limit".into()),
+            _ => Reply::Null,
+        })
+    }
+
+    /// Converts a table by Redis's rules: a field `err`, `ok`, `double`, `map` or `set` selects the
+    /// reply type. Any other table is an array that ends at its first nil.
+    fn table_to_reply(&mut self, pairs: &[(Value<'_>, Value<'_>)]) -> RedisResult {
+        let field = |name: &str| {
+            let is_field =
+                |key: &Value<'_>| matches!(key, Value::Text(text) if **text == *name.as_bytes());
+            pairs
+                .iter()
+                .find(|(key, _)| is_field(key))
+                .map(|(_, value)| value)
+        };
+        match ["err", "ok", "double", "map", "set"].map(field) {
+            [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
+            [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
+            [_, _, Some(Value::Number(number)), ..] => {
+                self.charge(DOUBLE_BYTES_MAX)?;
+                Ok(Reply::Double(*number))
+            }
+            [.., Some(Value::Table(map)), _] => self
+                .lua_to_replies(map.iter().flat_map(|(key, value)| [key, value]))
+                .map(Reply::Map),
+            [.., Some(Value::Table(set))] => self
+                .lua_to_replies(set.iter().map(|(key, _)| key))
+                .map(Reply::Set),
+            _ => self
+                .lua_to_replies(
+                    lua::array_items(pairs, pairs.len())
+                        .into_iter()
+                        .map_while(|item| item),
+                )
+                .map(Reply::Array),
+        }
+    }
+
+    fn lua_to_replies<'v>(
+        &mut self,
+        values: impl Iterator<Item = &'v Value<'v>>,
+    ) -> RedisResult<Vec<Reply>> {
+        values.map(|value| self.lua_to_reply(value)).collect()
+    }
+
+    /// Copies a string and charges for it. The charge is needed because a small table can refer to
+    /// one long string many times, and so produce a huge reply.
+    fn copy_charged(&mut self, text: &[u8]) -> RedisResult<Vec<u8>> {
+        self.charge(VALUE_COST + text.len())?;
+        Ok(text.to_vec())
+    }
+}
