@@ -17,7 +17,6 @@ const EXEMPT = Object.values({
     'ts/multiraft/snapshot/storage-files.ts',
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
-    'ts/kv/result-dispatcher.ts',
     'ts/kv/split/by-size.ts',
     'ts/kv/write-pipeline.ts',
     'ts/transport/memory-network.ts',

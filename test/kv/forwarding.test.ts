@@ -2,24 +2,25 @@
 // of requests in flight. The fake network never delivers a response.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { KvContext } from '../../ts/kv/context.js';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
-import { Forwarder } from '../../ts/kv/routing/forwarder.js';
+import { Forwarder, type ForwarderDeps } from '../../ts/kv/routing/forwarder.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { decodeResponse, errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 
 function createForwarder(forwardFramesMax: number) {
-  const context = {
+  const deps = {
     network: { connected: () => true, send: () => true },
-    multiRaft: { requestNetworkFlush: () => undefined },
+    turns: { requestNetworkFlush: () => undefined },
     clock: { now: () => 0 },
     random: () => 0,
     limits: { forwardFramesMax },
     counters: new Counters(),
-    reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
-  } as unknown as KvContext;
-  const forwarder = new Forwarder(context);
+    rejections: {
+      reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
+    },
+  } as unknown as ForwarderDeps;
+  const forwarder = new Forwarder(deps);
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
   const forward = (group = 1): PendingRequest => {

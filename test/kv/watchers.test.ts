@@ -6,7 +6,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
-import { DISCARD_RESPONSE } from '../../ts/kv/requester.js';
 import { PrefixFilter } from '../../ts/kv/watch/prefix-filter.js';
 import { UNBOUNDED_END } from '../../ts/kv/watch/range-index.js';
 import { WatcherSet } from '../../ts/kv/watch/watchers.js';
@@ -66,7 +65,10 @@ test('each watcher is woken at its first matching change, for any order of pages
         for (const [i, [first, end, position]] of watches.entries()) {
           const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
           // The request id is `i`, the index of the watch. The other arguments do not matter here.
-          watchers.add({ ...BASE_WATCH_REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
+          watchers.add(
+            { ...BASE_WATCH_REQUEST, ...range, position },
+            new PendingRequest({ alive: true, reply: () => undefined }, 0, 1, i, 0),
+          );
         }
         const wokenAt = watches.map(() => -1);
         // Each random page is a pair of positions. The last page covers all changes.

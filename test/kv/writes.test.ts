@@ -5,13 +5,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import type { KvContext } from '../../ts/kv/context.js';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
-import { RequestBudget } from '../../ts/kv/request-budget.js';
-import { ResultDispatcher } from '../../ts/kv/result-dispatcher.js';
 import { LoadMeter } from '../../ts/kv/split/load-meter.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
-import { WritePipeline } from '../../ts/kv/write-pipeline.js';
+import { ResultDispatcher, WritePipeline, type WritePipelineDeps } from '../../ts/kv/write-pipeline.js';
 import { BufferPool, Slab } from '../../ts/multiraft/log/staging.js';
 import type { Replica } from '../../ts/multiraft/replica.js';
 import { FRAME } from '../../ts/proto/frame.js';
@@ -48,20 +45,15 @@ function setUp(): {
 } {
   const responses: string[] = [];
   let queue: Buffer[] = [];
-  const context = {
+  const deps = {
     clock: { now: () => 0 },
     counters: new Counters(),
-    reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
-  } as unknown as KvContext;
-  const replica = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica;
-  const writes = new WritePipeline(
-    context,
-    replica,
-    // Each budget admits 10 requests and 1,000 bytes. The second is for the two-phase commit steps of cross-shard
-    // transactions.
-    { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
-    new LoadMeter(seededRandom(SEED)),
-  );
+    rejections: {
+      reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
+    },
+  } as unknown as WritePipelineDeps;
+  const replica = { commitIndex: 0, status: () => ({ durableIndex: 0 }) } as unknown as Replica;
+  const writes = new WritePipeline(deps, replica, new LoadMeter(seededRandom(SEED)));
   const stateMachine = {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();

@@ -1,9 +1,11 @@
-import type { Timer } from '../base/clock.js';
-import type { Replica } from '../multiraft/replica.js';
+import type { Clock, Timer } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import type { ReplicaHandle } from '../multiraft/replica-handle.js';
+import type { RequestTags } from '../multiraft/request-tags.js';
 import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
-import type { KvContext } from './context.js';
-import { DISCARD_RESPONSE } from './requester.js';
+import type { StateMachine } from '../storage/index.js';
+import type { InternalClient } from './internal-client.js';
 
 /**
  * While any key has a TTL, the leader appends an entry at least this often. This bounds the log time that is lost when
@@ -24,6 +26,13 @@ function logTimeFrame(group: number): Uint8Array {
   return encodeSingleCommand(group, COMMAND.expire, /* key */ '');
 }
 
+interface KeyExpiryDeps {
+  readonly tags: RequestTags;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly client: InternalClient;
+}
+
 /**
  * Expires keys with a TTL, on a group's leader. Keys expire by log time, a clock that the leader stamps on each log
  * entry so that all replicas agree on it. The leader must therefore append entries to advance it even when there are no
@@ -34,8 +43,8 @@ function logTimeFrame(group: number): Uint8Array {
  * entry it pauses briefly, so that other work can run.
  */
 export class KeyExpiry {
-  readonly #context: KvContext;
-  readonly #replica: Replica;
+  readonly #deps: KeyExpiryDeps;
+  readonly #replica: ReplicaHandle;
   /** The log time at which the next key expires. */
   #nextExpiryAt = NEVER;
   /** The log time for which the timer is set. */
@@ -56,8 +65,8 @@ export class KeyExpiry {
   /** When the last write of a pass was submitted. */
   #proposedAt = 0;
 
-  constructor(context: KvContext, replica: Replica) {
-    this.#context = context;
+  constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
+    this.#deps = deps;
     this.#replica = replica;
   }
 
@@ -65,11 +74,11 @@ export class KeyExpiry {
    * Called in each event-loop turn in which the replica is active. Continues the current pass, or schedules the next.
    */
   onApplied(): void {
-    const { applier, groupId, isEstablishedLeader } = this.#replica;
+    const { groupId, isEstablishedLeader } = this.#replica;
     // An *established* leader has applied all entries of earlier terms. `target` is the index up to which entries are
     // being applied. The next expiry time is read again on every call until `applied` reaches `target`, because it can
     // change at any moment until then.
-    const { applied, target } = applier;
+    const { appliedIndex: applied, applyTarget: target } = this.#replica;
     if (applied >= this.#resumePassAtIndex) this.#scheduleNextBatch();
     if (
       !isEstablishedLeader ||
@@ -78,7 +87,7 @@ export class KeyExpiry {
     )
       return;
     this.#nextExpiryReadAtIndex = applied;
-    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(groupId);
+    this.#nextExpiryAt = this.#deps.stateMachine.nextExpiry(groupId);
     if (this.#nextExpiryAt !== NEVER) this.#schedule();
   }
 
@@ -89,7 +98,7 @@ export class KeyExpiry {
   shouldDelayReads(): boolean {
     if (this.#nextExpiryAt === NEVER) return false;
     if (this.#passCutoff === null && this.#nextExpiryAt <= this.#replica.logTime.now) this.#schedule();
-    const now = this.#context.clock.now();
+    const now = this.#deps.clock.now();
     // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
     if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now)
       this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
@@ -99,7 +108,7 @@ export class KeyExpiry {
   /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
   onWallClockJump(): void {
     if (this.#nextExpiryAt !== NEVER && this.#replica.isEstablishedLeader)
-      this.#context.submit(logTimeFrame(this.#replica.groupId), DISCARD_RESPONSE);
+      this.#deps.client.notify(logTimeFrame(this.#replica.groupId));
   }
 
   /**
@@ -107,9 +116,9 @@ export class KeyExpiry {
    * downtime, its state includes keys that have expired, so even stale reads wait.
    */
   get isDowntimePending(): boolean {
-    const { raft, isEstablishedLeader, groupId } = this.#replica;
-    if (isEstablishedLeader || raft.role === 'follower' || raft.conf.allVoters.length > 1) return false;
-    return this.#context.stateMachine.nextExpiry(groupId) !== NEVER;
+    const { role, latestConf, isEstablishedLeader, groupId } = this.#replica;
+    if (isEstablishedLeader || role === 'follower' || latestConf.allVoters.length > 1) return false;
+    return this.#deps.stateMachine.nextExpiry(groupId) !== NEVER;
   }
 
   stop(): void {
@@ -121,7 +130,7 @@ export class KeyExpiry {
   #schedule(): void {
     const { isEstablishedLeader, isStopped, logTime } = this.#replica;
     if (!isEstablishedLeader || isStopped || this.#nextExpiryAt === NEVER) return;
-    const { clock } = this.#context;
+    const { clock } = this.#deps;
     // `logTime.last` is the time in the last entry, and `logTime.now` is the current log time.
     const dueAt = Math.min(this.#nextExpiryAt, logTime.last + TIME_WRITE_INTERVAL_MS);
     const delayMs = Math.max(dueAt - logTime.now, this.#pauseUntil - clock.now());
@@ -140,7 +149,7 @@ export class KeyExpiry {
 
   #startPass(time: number): void {
     this.#passCutoff = time;
-    if (this.#nextExpiryAt <= time) this.#delayReadsUntil = this.#context.clock.now() + READ_DELAY_MS_MAX;
+    if (this.#nextExpiryAt <= time) this.#delayReadsUntil = this.#deps.clock.now() + READ_DELAY_MS_MAX;
     this.#writeLogTime();
   }
 
@@ -150,22 +159,20 @@ export class KeyExpiry {
 
   #write(frame: Uint8Array): void {
     const replica = this.#replica;
-    const reply = ([kind]: Uint8Array): void => {
-      // A `leader` frame only announces the current leader. The actual response follows.
-      if (kind === FRAME.leader || replica.isStopped) return;
+    this.#proposedAt = this.#deps.clock.now();
+    this.#deps.client.send(frame, FRAME.writeReply, (response) => {
+      if (replica.isStopped) return;
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
-      if (kind === FRAME.writeReply) this.#resumePassAtIndex = replica.applier.target;
-      else this.#endPass(RETRY_DELAY_MS);
+      if (EraftError.is(response)) this.#endPass(RETRY_DELAY_MS);
+      else this.#resumePassAtIndex = replica.applyTarget;
       // Apply the write without delay, and wake the replica so that it serves the waiting reads.
       replica.applyNow();
       replica.schedule();
-    };
-    this.#proposedAt = this.#context.clock.now();
-    this.#context.submit(frame, { alive: true, reply });
+    });
   }
 
   #scheduleNextBatch(): void {
-    const { clock } = this.#context;
+    const { clock } = this.#deps;
     this.#resumePassAtIndex = NEVER;
     // Pause for as long as the last write took, so that expiry leaves time for other work.
     this.#timer = clock.after(Math.min(clock.now() - this.#proposedAt, PASS_DELAY_MS), () => this.#deleteNextBatch());
@@ -176,11 +183,11 @@ export class KeyExpiry {
       this.#endPass(PASS_DELAY_MS);
       return;
     }
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, tags } = this.#deps;
     const { groupId } = this.#replica;
     // `tag` identifies this callback to the storage engine. The response is a command batch that deletes expired keys,
     // or is empty if none was found. A non-zero status is an error.
-    const tag = multiRaft.tags.register((status, bytes, start, end) => {
+    const tag = tags.register((status, bytes, start, end) => {
       if (status !== 0) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);
       else if (end === start) this.#writeLogTime();
@@ -196,13 +203,13 @@ export class KeyExpiry {
   #isPassDone(): boolean {
     const { isEstablishedLeader, isStopped, groupId } = this.#replica;
     if (!isEstablishedLeader || isStopped) return true;
-    this.#nextExpiryAt = this.#context.stateMachine.nextExpiry(groupId);
+    this.#nextExpiryAt = this.#deps.stateMachine.nextExpiry(groupId);
     return this.#nextExpiryAt > (this.#passCutoff ?? 0);
   }
 
   #endPass(pauseMs: number): void {
     this.#passCutoff = null;
-    this.#pauseUntil = this.#context.clock.now() + pauseMs;
+    this.#pauseUntil = this.#deps.clock.now() + pauseMs;
     this.#schedule();
   }
 }

@@ -35,7 +35,7 @@ export class InternalClient {
 
   /** Resolves with the result of `decode`, whose argument is valid only during the call. */
   request<T>(frame: Uint8Array, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return new Promise((resolve, reject) => this.send(frame, responseKind, settleWith(decode, resolve, reject)));
+    return responseTo((requester) => this.#router.handleInternal(frame, requester), responseKind, decode);
   }
 
   /** Like `request`, but `node` itself must respond. Rejects with ERAFT_UNAVAILABLE if that node is unreachable. */
@@ -46,11 +46,11 @@ export class InternalClient {
     decode: (body: Uint8Array) => T,
     timeoutMs: number,
   ): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const requester = internalRequester(responseKind, settleWith(decode, resolve, reject));
+    const send = (requester: Requester): void => {
       if (!this.#router.sendToPeer(frame, requester, node, timeoutMs))
-        reject(new EraftError('ERAFT_UNAVAILABLE', `node ${node} is unreachable`));
-    });
+        throw new EraftError('ERAFT_UNAVAILABLE', `node ${node} is unreachable`);
+    };
+    return responseTo(send, responseKind, decode);
   }
 
   /** Sends a request whose outcome does not matter. */
@@ -80,17 +80,34 @@ export function readResponse(frame: Uint8Array, responseKind: number): InternalR
     if (frame[0] === FRAME.error) return decodeError(frameBody(frame));
     throw malformed(`frame kind ${frame[0]}`);
   } catch (cause) {
-    return new EraftError('ERAFT_OUTCOME_UNKNOWN', 'a node sent a malformed response', { cause });
+    return malformedResponse(cause);
   }
 }
 
-function settleWith<T>(decode: (body: Uint8Array) => T, resolve: (value: T) => void, reject: (error: unknown) => void) {
-  return (response: InternalResponse): void => {
-    try {
-      if (EraftError.is(response)) reject(response);
-      else resolve(decode(response));
-    } catch (error) {
-      reject(error);
-    }
-  };
+/** The `decode` argument for a caller that keeps the body. */
+export function copyBody(body: Uint8Array): Uint8Array {
+  return new Uint8Array(body);
+}
+
+/** The promise form of `internalRequester`. A listener uses it directly, to send with only the rights of a client. */
+export function responseTo<T>(
+  send: (requester: Requester) => void,
+  responseKind: number,
+  decode: (body: Uint8Array) => T,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const settle = (response: InternalResponse): void => {
+      try {
+        if (EraftError.is(response)) reject(response);
+        else resolve(decode(response));
+      } catch (cause) {
+        reject(malformedResponse(cause));
+      }
+    };
+    send(internalRequester(responseKind, settle));
+  });
+}
+
+function malformedResponse(cause: unknown): EraftError {
+  return new EraftError('ERAFT_OUTCOME_UNKNOWN', 'received a malformed response', { cause });
 }

@@ -13,6 +13,7 @@ import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
 import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
+import { createKvService } from './assembly.js';
 import { openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
@@ -22,7 +23,7 @@ import {
   resolveSettings,
   resolveTls,
 } from './node-options.js';
-import { KvService, type LeaderHint } from './service.js';
+import type { KvService, LeaderHint } from './service.js';
 import { prepareShutdown } from './shutdown.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
@@ -146,9 +147,8 @@ export class KvNode {
       // An injected clock means a simulation, where health measurements of the real machine would break determinism.
       const vitals = options.environment?.clock
         ? undefined
-        : new VitalSigns({ multiRaft, clock, counters, storage, dir: options.dir });
-      const service = new KvService({
-        multiRaft,
+        : new VitalSigns({ cluster: multiRaft, clock, counters, storage, dir: options.dir });
+      const service = createKvService(multiRaft, {
         log: storage.log,
         stateMachine: storage.stateMachine,
         network,
@@ -159,7 +159,6 @@ export class KvNode {
         counters,
         tls,
         certificates,
-        nodeId,
         users: settings.users,
         bootstrapId: storage.identity.bootstrapId,
         version: build.version,

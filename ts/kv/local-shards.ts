@@ -1,13 +1,47 @@
-import type { Replica } from '../multiraft/replica.js';
-import type { KvContext } from './context.js';
+import type { Clock, Random } from '../base/clock.js';
+import type { ClusterView, TurnRequests } from '../multiraft/cluster-view.js';
+import type { BufferPool } from '../multiraft/log/staging.js';
+import type { NodeLimits } from '../multiraft/options.js';
+import type { ReplicaHandle } from '../multiraft/replica-handle.js';
+import type { RequestTags } from '../multiraft/request-tags.js';
+import type { LogStore, StateMachine } from '../storage/index.js';
+import type { Network } from '../transport/network.js';
+import { KeyExpiry } from './expiry.js';
+import type { InternalClient } from './internal-client.js';
 import { ReadExecutor } from './reads/read-executor.js';
-import type { ReadQueue } from './reads/read-queue.js';
+import { ReadQueue } from './reads/read-queue.js';
+import { RevisionWaits } from './reads/revision-waits.js';
 import { RequestBudget } from './request-budget.js';
-import { ResultDispatcher } from './result-dispatcher.js';
-import { Shard, type SharedShardState } from './shard.js';
-import type { Gauges } from './status/metrics.js';
+import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
+import type { LeaderTracker } from './routing/leader-tracker.js';
+import type { Rejections } from './routing/rejections.js';
+import { Shard } from './shard.js';
+import { LoadMeter } from './split/load-meter.js';
+import type { Counters, Gauges } from './status/metrics.js';
+import type { Transactions } from './txn/transactions.js';
+import { ChangeFeed } from './watch/change-feed.js';
+import { ResultDispatcher, WritePipeline } from './write-pipeline.js';
 
 const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
+
+export interface LocalShardsDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+  readonly bufferPool: BufferPool;
+  readonly log: LogStore;
+  readonly stateMachine: StateMachine;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: NodeLimits;
+  readonly counters: Counters;
+  readonly client: InternalClient;
+  readonly rejections: Rejections;
+  readonly dispatcher: LeaderDispatcher;
+  readonly leaders: LeaderTracker;
+  readonly createTransactions: (replica: ReplicaHandle, writes: WritePipeline, budget: RequestBudget) => Transactions;
+}
 
 /**
  * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work, so
@@ -17,55 +51,32 @@ export class LocalShards {
   readonly byGroup = new Map<number, Shard>();
   /** The shard of the meta group, which stores the cluster's metadata and has a replica on every node. */
   readonly metaShard: Shard;
-  readonly shared: SharedShardState;
-  readonly #context: KvContext;
+  readonly #deps: LocalShardsDeps;
   readonly #readExecutor: ReadExecutor;
   /** The read queues (one per shard) that have work to do in this turn. */
   readonly #activeReads = new Set<ReadQueue>();
-  /** The shards that have requests waiting for a leader. */
-  readonly #waitingForLeader = new Set<Shard>();
+  readonly #budgets: ReturnType<typeof createBudgets>;
+  readonly #results: ResultDispatcher;
 
-  constructor(context: KvContext) {
-    const { limits, stateMachine, multiRaft } = context;
-    // Each budget limits the number and total size of one class of pending requests, over all shards. One request is
-    // one frame.
-    const readBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
-    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
-    // earlier responses.
-    const parkedBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
-    this.#context = context;
-    this.#readExecutor = new ReadExecutor(context, parkedBudget);
-    this.shared = {
-      proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-      // The two-phase commit steps of cross-shard transactions are only counted, because the client requests that cause
-      // them are already limited.
-      txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
-      leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
-      // For requests that wait on keys which a cross-shard transaction has locked.
-      lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-      watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
-      markWaitingForLeader: (shard) => this.#waitingForLeader.add(shard),
-      reads: {
-        executor: this.#readExecutor,
-        readBudget,
-        parkedBudget,
-        markActive: (reads) => this.#activeReads.add(reads),
-      },
-      results: new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes),
-    };
-    this.metaShard = this.add(multiRaft.metaReplica);
+  constructor(deps: LocalShardsDeps) {
+    const { cluster, turns, tags, bufferPool, stateMachine, rejections, limits } = deps;
+    this.#deps = deps;
+    this.#budgets = createBudgets(limits);
+    this.#readExecutor = new ReadExecutor(
+      { cluster, turns, tags, bufferPool, stateMachine, rejections },
+      this.#budgets.parkedBudget,
+    );
+    this.#results = new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes);
+    this.metaShard = this.add(cluster.metaReplica);
   }
 
-  /** @param forwardsPending - The number of requests that were forwarded to other nodes and await a response. */
-  gauges(forwardsPending: number): Gauges {
-    const { proposalBudget, txnStepBudget, leaderWaitBudget, reads, watcherBudget } = this.shared;
+  get gauges(): Omit<Gauges, 'framesWaitingForLeader' | 'forwardsPending'> {
+    const { proposalBudget, txnStepBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
     return {
       proposalsInFlight: proposalBudget.frames,
       txnStepsInFlight: txnStepBudget.frames,
-      readsWaiting: reads.readBudget.frames + reads.parkedBudget.frames,
+      readsWaiting: readBudget.frames + parkedBudget.frames,
       watchers: watcherBudget.frames,
-      framesWaitingForLeader: leaderWaitBudget.frames,
-      forwardsPending,
     };
   }
 
@@ -81,8 +92,8 @@ export class LocalShards {
       .slice(0, BLOCKED_TRANSACTIONS_LISTED_MAX);
   }
 
-  add(replica: Replica): Shard {
-    const shard = this.byGroup.get(replica.groupId) ?? new Shard(this.#context, this.shared, replica);
+  add(replica: ReplicaHandle): Shard {
+    const shard = this.byGroup.get(replica.groupId) ?? this.#createShard(replica);
     this.byGroup.set(replica.groupId, shard);
     return shard;
   }
@@ -90,6 +101,7 @@ export class LocalShards {
   remove(group: number): void {
     const shard = this.byGroup.get(group);
     this.byGroup.delete(group);
+    this.#deps.leaders.untrack(group);
     shard?.onRemoved();
   }
 
@@ -109,7 +121,7 @@ export class LocalShards {
    */
   afterApply(): boolean {
     // `resultsBytes` is the size of the write results that the storage engine has ready.
-    this.shared.results.drain(this.#context.multiRaft.progress.resultsBytes);
+    this.#results.drain(this.#deps.cluster.progress.resultsBytes);
     let applyRequested = false;
     for (const reads of this.#activeReads) {
       // The queue passes its ready reads to `#readExecutor`, which performs them below.
@@ -120,19 +132,60 @@ export class LocalShards {
     return applyRequested;
   }
 
-  /**
-   * Drops requests that have timed out or whose client has disconnected, and retries those that are waiting.
-   *
-   * @param releaseWaiting - Routes the shard's waiting requests if it now has a leader.
-   */
-  tick(releaseWaiting: (shard: Shard) => void): void {
+  /** Drops the reads that have timed out or whose client has disconnected, and retries those that are parked. */
+  tick(): void {
     for (const reads of this.#activeReads) reads.sweep();
-    for (const shard of this.#waitingForLeader) {
-      shard.leaderWaitQueue.sweep();
-      releaseWaiting(shard);
-      if (shard.leaderWaitQueue.isEmpty) this.#waitingForLeader.delete(shard);
-    }
     this.#readExecutor.sweep();
     this.#readExecutor.resume();
   }
+
+  #createShard(replica: ReplicaHandle): Shard {
+    const { cluster, turns, tags, bufferPool, log, stateMachine, network, clock, random, limits } = this.#deps;
+    const { counters, client, rejections, dispatcher, leaders } = this.#deps;
+    const { proposalBudget, txnStepBudget, lockWaitBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
+    const executor = this.#readExecutor;
+    const activeReads = this.#activeReads;
+    const meter = new LoadMeter(random);
+    const writes = new WritePipeline(
+      { log, clock, counters, rejections, proposalBudget, txnStepBudget },
+      replica,
+      meter,
+    );
+    const transactions = this.#deps.createTransactions(replica, writes, lockWaitBudget);
+    const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
+    const revisionWaits = new RevisionWaits({ cluster, stateMachine, client, rejections }, replica, parkedBudget);
+    const readDeps = {
+      cluster,
+      bufferPool,
+      log,
+      stateMachine,
+      counters,
+      rejections,
+      executor,
+      readBudget,
+      activeReads,
+    };
+    const reads = new ReadQueue(readDeps, replica, revisionWaits, expiry, meter);
+    const feedDeps = { cluster, turns, tags, bufferPool, stateMachine, network, clock, limits, client, rejections };
+    const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
+    const parts = { replica, writes, reads, transactions, leaderHints: leaders.track(replica), meter, expiry };
+    return new Shard({ dispatcher, results: this.#results, createChangeFeed }, parts);
+  }
+}
+
+/** Each budget limits the number and total size of one class of pending requests, over all shards. */
+function createBudgets(limits: NodeLimits) {
+  return {
+    proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+    // Steps of the two-phase commit are only counted, because the client requests that cause them are already limited.
+    // In a shared budget, the writes that wait for a transaction's locks could block the steps that release them.
+    txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
+    // For requests that wait on keys which a cross-shard transaction has locked.
+    lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+    readBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
+    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
+    // earlier responses. Such reads must not crowd out others.
+    parkedBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
+    watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
+  };
 }

@@ -108,6 +108,11 @@ export class PendingRequest {
     return this.dispatchState === 'dispatched' && (this.isWrite || this.isAdminChange);
   }
 
+  /** Returns half of the remaining time, so that this node can still respond if a peer that it asks times out. */
+  peerTimeoutMs(now: number): number {
+    return Math.max(1, (this.deadline - now) / 2);
+  }
+
   /** Counts the request in `budget` until it has a response. Releases any previous budget. */
   charge(budget: RequestBudget, bytes: number): void {
     this.releaseBudget();

@@ -30,9 +30,6 @@ export interface ResponseSink {
   readonly sendCapacity?: SendCapacity;
 }
 
-/** A requester that ignores the response. */
-export const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
-
 /** Identifies who holds a shared resource: a user that has a fair share, over all its connections, or else a requester. */
 export function holderOf(requester: Requester): object {
   return requester.caller?.fairShare ?? requester;

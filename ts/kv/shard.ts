@@ -1,41 +1,25 @@
 import { EraftError } from '../base/errors.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
-import type { Replica } from '../multiraft/replica.js';
-import type { ReplicaListener } from '../multiraft/replica-handle.js';
-import type { KvContext } from './context.js';
-import { KeyExpiry } from './expiry.js';
-import { ReadQueue, type SharedReadState } from './reads/read-queue.js';
-import type { RequestBudget } from './request-budget.js';
-import type { ResultDispatcher } from './result-dispatcher.js';
-import { LeaderHints } from './routing/leader-hints.js';
-import { LeaderWaitQueue } from './routing/leader-wait-queue.js';
-import { LoadMeter } from './split/load-meter.js';
-import { StepSender } from './txn/steps.js';
-import { Transactions } from './txn/transactions.js';
-import { ChangeFeed } from './watch/change-feed.js';
-import { type WriteBudgets, WritePipeline } from './write-pipeline.js';
+import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
+import type { KeyExpiry } from './expiry.js';
+import type { PendingRequest } from './pending-request.js';
+import type { ReadQueue } from './reads/read-queue.js';
+import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
+import type { LeaderHints } from './routing/leader-hints.js';
+import type { LoadMeter } from './split/load-meter.js';
+import type { Transactions } from './txn/transactions.js';
+import type { ChangeFeed } from './watch/change-feed.js';
+import type { ResultDispatcher, WritePipeline } from './write-pipeline.js';
 
 const REPLICA_MOVED_MESSAGE =
   'the replica that was handling the write moved to another node. The write may have been applied';
 
-/**
- * The state that all shards of a node share. Each budget limits the number and bytes of one class of pending requests,
- * over all shards together.
- */
-export interface SharedShardState extends WriteBudgets {
-  readonly leaderWaitBudget: RequestBudget;
-  /** The budget for requests that wait on the key locks of cross-shard transactions. */
-  readonly lockWaitBudget: RequestBudget;
-  /** The budget for watch requests that wait for changes. */
-  readonly watcherBudget: RequestBudget;
-  /**
-   * Adds a shard to the node's set of shards with a non-empty `leaderWaitQueue`. It is removed once that queue is
-   * empty.
-   */
-  readonly markWaitingForLeader: (shard: Shard) => void;
-  readonly reads: SharedReadState;
-  /** Delivers the results of applied entries to the write pipelines that wait for them. */
+type ShardParts = Pick<Shard, 'replica' | 'writes' | 'reads' | 'transactions' | 'leaderHints' | 'meter' | 'expiry'>;
+
+interface ShardDeps {
+  readonly dispatcher: LeaderDispatcher;
   readonly results: ResultDispatcher;
+  readonly createChangeFeed: () => ChangeFeed;
 }
 
 /**
@@ -43,53 +27,39 @@ export interface SharedShardState extends WriteBudgets {
  * and watches. Receives the replica's Raft events, and passes them on to those components.
  */
 export class Shard implements ReplicaListener {
-  readonly replica: Replica;
+  readonly replica: ReplicaHandle;
   readonly writes: WritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
-  /** Holds the requests that need the group's leader while none is available. */
-  readonly leaderWaitQueue: LeaderWaitQueue;
   /** The leader's id and address, as reported to clients. */
   readonly leaderHints: LeaderHints;
   /** Measures the request load, to decide when and where to split the shard. */
   readonly meter: LoadMeter;
-  readonly #context: KvContext;
-  readonly #shared: SharedShardState;
+  readonly #deps: ShardDeps;
   /** Deletes keys whose TTL has run out. */
   readonly expiry: KeyExpiry;
   /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
-  constructor(context: KvContext, shared: SharedShardState, replica: Replica) {
-    this.replica = replica;
-    this.meter = new LoadMeter(context.random);
-    this.writes = new WritePipeline(context, replica, shared, this.meter);
-    this.transactions = new Transactions({
-      replica,
-      writes: this.writes,
-      stateMachine: context.stateMachine,
-      steps: new StepSender(context.client, context.multiRaft),
-      lockWaitBudget: shared.lockWaitBudget,
-      clock: context.clock,
-      unixMs: () => context.multiRaft.wallClocks.now().earliest,
-      random: context.random,
-      reroute: context.reroute,
-      reject: context.reject,
-    });
-    this.expiry = new KeyExpiry(context, replica);
-    this.reads = new ReadQueue(context, replica, shared.reads, this.expiry, this.meter);
-    this.leaderWaitQueue = new LeaderWaitQueue(context, shared.leaderWaitBudget, () =>
-      shared.markWaitingForLeader(this),
-    );
-    this.leaderHints = new LeaderHints(context.multiRaft.membership.id, replica.groupId);
-    this.#context = context;
-    this.#shared = shared;
+  constructor(deps: ShardDeps, parts: ShardParts) {
+    this.#deps = deps;
+    this.replica = parts.replica;
+    this.writes = parts.writes;
+    this.reads = parts.reads;
+    this.transactions = parts.transactions;
+    this.leaderHints = parts.leaderHints;
+    this.meter = parts.meter;
+    this.expiry = parts.expiry;
   }
 
   get changeFeed(): ChangeFeed {
-    const { reads, watcherBudget } = this.#shared;
-    this.#changeFeed ??= new ChangeFeed(this.#context, this.replica, reads.executor, watcherBudget);
+    this.#changeFeed ??= this.#deps.createChangeFeed();
     return this.#changeFeed;
+  }
+
+  /** Call before serving a request. If it then hits a key that a transaction has locked, it waits and is retried. */
+  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.transactions.isActive) this.transactions.retryIfBlocked(frame, pending);
   }
 
   onApplied(): void {
@@ -110,7 +80,7 @@ export class Shard implements ReplicaListener {
     this.writes.onProposed(index, term, record, requests);
     if (requests.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
     this.transactions.onProposed(index, requests);
-    this.#shared.results.markWaiting(this.writes);
+    this.#deps.results.markWaiting(this.writes);
   }
 
   /**
@@ -121,7 +91,7 @@ export class Shard implements ReplicaListener {
     const requests = this.writes.takeRequests(record);
     // Transactions only need to know that these requests have left the proposal queue. None of them can enter the log
     // after `lastIndex`.
-    this.transactions.onProposed(this.replica.raft.lastIndex, requests);
+    this.transactions.onProposed(this.replica.lastIndex, requests);
     this.writes.onNotProposed(requests, reason);
   }
 
@@ -140,10 +110,10 @@ export class Shard implements ReplicaListener {
 
   /** Called when the replica's role, term or leader has changed. */
   onRoleChange(): void {
-    const { raft, changes: membershipChanges } = this.replica;
-    if (raft.role !== 'leader') membershipChanges.failAll(() => this.leaderHints.notLeaderError());
-    this.writes.onLeadershipChange(raft.role === 'leader', raft.term);
-    if (raft.role !== 'leader') this.transactions.stop();
+    const { role, term, changes: membershipChanges } = this.replica;
+    if (role !== 'leader') membershipChanges.failAll(() => this.leaderHints.notLeaderError());
+    this.writes.onLeadershipChange(role === 'leader', term);
+    if (role !== 'leader') this.transactions.stop();
   }
 
   /** Fails all pending requests, because the replica has been removed from this node. */
@@ -157,8 +127,10 @@ export class Shard implements ReplicaListener {
 
   /** Fails all pending requests. `inDoubt` is true for a write that may have been applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
-    for (const component of [this.writes, this.reads, this.leaderWaitQueue, this.#changeFeed])
-      component?.failAll(makeError);
+    this.writes.failAll(makeError);
+    this.reads.failAll(makeError);
+    this.#deps.dispatcher.failQueued(this.replica, makeError);
+    this.#changeFeed?.failAll(makeError);
     this.expiry.stop();
     this.transactions.stop();
   }

@@ -1,33 +1,29 @@
+import type { Clock } from '../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/proposals.js';
-import type { Replica } from '../multiraft/replica.js';
+import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { COMMAND, hasCommandKind } from '../proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
+import { readU64 } from '../proto/table-reader.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { KvContext } from './context.js';
+import { type LogStore, RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.js';
 import type { PendingRequest } from './pending-request.js';
 import type { RequestBudget } from './request-budget.js';
+import type { Rejections } from './routing/rejections.js';
 import type { LoadMeter } from './split/load-meter.js';
+import type { Counters } from './status/metrics.js';
 
 /** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
 const TRIM_SLOTS_MIN = 1024;
 const RESULT_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 const RANGE_DELETION = [COMMAND.deleteRange];
-
-/** The limits on the number and bytes of pending writes, which all groups of a node share. */
-export interface WriteBudgets {
-  /** The budget for ordinary client writes. */
-  readonly proposalBudget: RequestBudget;
-  /**
-   * The budget for the two-phase commit steps of cross-shard transactions. It is separate because client writes that
-   * wait for a transaction's locks could otherwise fill the budget, and block the steps that release those locks.
-   */
-  readonly txnStepBudget: RequestBudget;
-}
+const INITIAL_BUFFER_BYTES = 256 * 1024;
+/** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
+const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
 /** A log entry that this replica proposed, and the requests that wait for its results. */
 interface ProposedEntry {
@@ -35,6 +31,15 @@ interface ProposedEntry {
   readonly term: number;
   readonly waiters: readonly PendingRequest[];
   readonly proposedAt: number;
+}
+
+export interface WritePipelineDeps {
+  readonly log: LogStore;
+  readonly clock: Clock;
+  readonly counters: Counters;
+  readonly rejections: Rejections;
+  readonly proposalBudget: RequestBudget;
+  readonly txnStepBudget: RequestBudget;
 }
 
 /**
@@ -46,20 +51,18 @@ interface ProposedEntry {
  * another leader's entry at an index where it had proposed its own.
  */
 export class WritePipeline {
-  readonly #budgets: WriteBudgets;
   readonly #meter: LoadMeter;
-  readonly #context: KvContext;
-  readonly #replica: Replica;
+  readonly #deps: WritePipelineDeps;
+  readonly #replica: ReplicaHandle;
   /** The requests whose batches the replica has not yet put into a log entry, oldest first. */
   readonly #unproposed: PendingRequest[] = [];
   #proposed: (ProposedEntry | undefined)[] = [];
   #head = 0; // the first pending slot of `#proposed`; earlier slots are trimmed periodically
 
-  constructor(context: KvContext, replica: Replica, budgets: WriteBudgets, meter: LoadMeter) {
+  constructor(deps: WritePipelineDeps, replica: ReplicaHandle, meter: LoadMeter) {
     this.#meter = meter;
-    this.#context = context;
+    this.#deps = deps;
     this.#replica = replica;
-    this.#budgets = budgets;
   }
 
   /**
@@ -70,7 +73,7 @@ export class WritePipeline {
     const commandCount = this.admit(
       frame,
       pending,
-      pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget,
+      pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget,
     );
     if (commandCount === 0) return false;
     // From here on, the write may be applied even if the request fails.
@@ -78,7 +81,7 @@ export class WritePipeline {
     pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
     this.#unproposed.push(pending);
     this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
-    this.#context.counters.proposedBatches++;
+    this.#deps.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
     return true;
@@ -89,16 +92,16 @@ export class WritePipeline {
    */
   admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
-    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, pending, frame);
+    const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(budget, pending, frame);
     if (error !== null) {
-      this.#context.reject(pending, error);
+      this.#deps.rejections.reject(pending, error);
       return 0;
     }
     // `verifyBatch` returns the number of commands, or a negated error code if the batch is invalid.
-    const commandCount = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+    const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commandCount <= 0) {
       const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
-      this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
+      this.#deps.rejections.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }
     pending.charge(budget, frame.length);
@@ -112,7 +115,7 @@ export class WritePipeline {
 
   /** Called when `record`, this turn's batches encoded as one log entry, has been appended to the leader's log. */
   onProposed(index: number, term: number, record: PendingRecord, waiters: readonly PendingRequest[]): void {
-    const { counters, clock } = this.#context;
+    const { counters, clock } = this.#deps;
     counters.proposals++;
     counters.proposedCommands += record.commandCount;
     counters.proposedBytes += record.end - record.start;
@@ -122,9 +125,9 @@ export class WritePipeline {
 
   onNotProposed(waiters: readonly PendingRequest[], reason: 'not-leader' | 'uncommitted-limit'): void {
     for (const pending of waiters) {
-      if (reason === 'not-leader') this.#context.rejectNotLeader(pending);
+      if (reason === 'not-leader') this.#deps.rejections.rejectNotLeader(pending);
       else
-        this.#context.reject(
+        this.#deps.rejections.reject(
           pending,
           new EraftError('ERAFT_OVERLOADED', 'too many writes are waiting to be committed by a quorum. Retry later'),
         );
@@ -166,15 +169,16 @@ export class WritePipeline {
    * durable are kept. This replica will apply them under any leader.
    */
   onLeadershipChange(isLeader: boolean, term: number): void {
-    const { raft } = this.#replica;
-    const willApplyUpToIndex = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
+    const replica = this.#replica;
+    const { health, durableIndex } = replica.status();
+    const willApplyUpToIndex = isUnhealthy(health) ? 0 : Math.min(replica.commitIndex, durableIndex);
     const kept: ProposedEntry[] = [];
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const proposed = this.#proposed[i];
       if (proposed === undefined) continue;
       const { index, term: proposalTerm } = proposed;
       if (isLeader && proposalTerm === term) kept.push(proposed);
-      else if (index <= willApplyUpToIndex && raft.termAt(index) === proposalTerm) kept.push(proposed);
+      else if (index <= willApplyUpToIndex && replica.termAt(index) === proposalTerm) kept.push(proposed);
       else this.#rejectOutcomeUnknown(proposed);
     }
     this.#proposed = kept;
@@ -193,7 +197,8 @@ export class WritePipeline {
 
   #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {
     const message = 'leadership was lost while the write was in progress. The write may have been applied';
-    for (const pending of waiters) this.#context.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
+    for (const pending of waiters)
+      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
   }
 
   /**
@@ -228,7 +233,7 @@ export class WritePipeline {
       if (responseCount++ >= batchCount) {
         const message =
           'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
-        this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
+        this.#deps.rejections.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
       const length = u32At(buffer, offset);
@@ -245,7 +250,67 @@ export class WritePipeline {
       // Results are padded to 8 bytes.
       offset = resultOffset + Math.ceil(length / 8) * 8;
     }
-    this.#context.counters.commitSeconds.observe((this.#context.clock.now() - proposedAt) / 1000);
+    this.#deps.counters.commitSeconds.observe((this.#deps.clock.now() - proposedAt) / 1000);
+  }
+}
+
+/**
+ * Collects the results of committed log entries from the state machine, which has one result queue for all groups.
+ * Passes each result to its group's `WritePipeline`, which responds to the clients.
+ */
+export class ResultDispatcher {
+  readonly #stateMachine: StateMachine;
+  readonly #pipelineOf: (group: number) => WritePipeline | undefined;
+  readonly #pipelinesAwaitingResults = new Set<WritePipeline>();
+  #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
+
+  constructor(stateMachine: StateMachine, pipelineOf: (group: number) => WritePipeline | undefined) {
+    this.#stateMachine = stateMachine;
+    this.#pipelineOf = pipelineOf;
+  }
+
+  /** Registers the pipeline of a group that has proposals waiting for results. */
+  markWaiting(pipeline: WritePipeline): void {
+    this.#pipelinesAwaitingResults.add(pipeline);
+  }
+
+  /**
+   * Dispatches all available results.
+   *
+   * @param availableBytes - The size of the results that the storage engine has reported as ready. More may have
+   *   arrived since, so the queue is also checked whenever a proposal is waiting.
+   */
+  drain(availableBytes: number): void {
+    if (availableBytes === 0 && this.#pipelinesAwaitingResults.size === 0) return;
+    for (;;) {
+      const resultBytes = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
+      if (resultBytes === 0) break;
+      // A negative value -n means that the buffer is too small and needs at least n bytes.
+      if (resultBytes < 0) this.#buffer = new Uint8Array(Math.max(-resultBytes, 2 * this.#buffer.length));
+      else this.#dispatch(resultBytes);
+    }
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
+    for (const pipeline of this.#pipelinesAwaitingResults)
+      if (!pipeline.hasPendingProposals) this.#pipelinesAwaitingResults.delete(pipeline);
+  }
+
+  /**
+   * Passes on the first `resultBytes` bytes of the buffer. For each log entry, they hold a header and then one result
+   * for each client batch (the commands of one client request) in the entry.
+   */
+  #dispatch(resultBytes: number): void {
+    const buffer = this.#buffer;
+    let offset = 0;
+    while (offset < resultBytes) {
+      const index = readU64(buffer, offset);
+      const term = readU64(buffer, offset + 8);
+      const batchCount = u32At(buffer, offset + 16);
+      const bodyBytes = u32At(buffer, offset + 20);
+      const group = u32At(buffer, offset + 24);
+      const start = offset + RESULT_RECORD_HEADER_BYTES;
+      this.#pipelineOf(group)?.onResults(index, term, buffer, start, batchCount);
+      offset = start + bodyBytes;
+    }
   }
 }
 

@@ -69,3 +69,10 @@ export interface ClusterView {
   /** The fatal error that stopped this node, or null. */
   readonly failure: EraftError | null;
 }
+
+/** Lets the service ask for work that belongs to no single replica. */
+export interface TurnRequests {
+  requestTurn(): void;
+  /** Sends the queued peer messages at the end of this turn. */
+  requestNetworkFlush(): void;
+}

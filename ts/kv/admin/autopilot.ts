@@ -1,15 +1,26 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { mayVote } from '../../base/labels.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { NodeLimits } from '../../multiraft/options.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
 import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
-import type { KvContext } from '../context.js';
+import type { Network } from '../../transport/network.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 const CHECK_INTERVAL_MS = 200;
 
-type AutopilotContext = Pick<KvContext, 'multiRaft' | 'network' | 'limits' | 'clock' | 'logger'>;
 type NodeStates = Pick<PlacementHandler, 'isEligible' | 'hostsShards' | 'isDrainingAnyNode'>;
+
+interface AutopilotDeps {
+  readonly cluster: ClusterView;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+}
 
 // SAFETY: the meta group's leader changes the membership without an operator.
 // Claim:   no step loses a committed entry, or reduces the number of voters that are up.
@@ -26,28 +37,28 @@ type NodeStates = Pick<PlacementHandler, 'isEligible' | 'hostsShards' | 'isDrain
  * chooses the changes.
  */
 export class Autopilot {
-  readonly #context: AutopilotContext;
+  readonly #deps: AutopilotDeps;
   readonly #nodes: NodeStates;
   /** For each learner, the last result of `#isFit`, and the time at which this leader first saw that result. */
   #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
   #checkedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(context: AutopilotContext, nodes: NodeStates) {
-    this.#context = context;
+  constructor(deps: AutopilotDeps, nodes: NodeStates) {
+    this.#deps = deps;
     this.#nodes = nodes;
   }
 
   tick(now: number): void {
-    const { multiRaft, limits } = this.#context;
+    const { cluster, limits } = this.#deps;
     if (limits.autopilotDelayMs < 0 || now - this.#checkedAt < CHECK_INTERVAL_MS) return;
     this.#checkedAt = now;
     this.#observeLearners(now);
-    const step = multiRaft.changes.isEmpty ? this.#plan() : undefined;
+    const step = cluster.metaReplica.changes.isEmpty ? this.#plan() : undefined;
     if (step !== undefined) this.#start(step);
   }
 
   #observeLearners(now: number): void {
-    const { metaReplica, membership } = this.#context.multiRaft;
+    const { metaReplica, membership } = this.#deps.cluster;
     const learners = metaReplica.isEstablishedLeader ? confStateOf(membership.conf).learners : [];
     this.#learners = new Map(
       learners.map((id) => {
@@ -59,31 +70,31 @@ export class Autopilot {
 
   /** Returns whether the node could vote now: it is caught up, healthy, and not affected by a partial partition. */
   #isFit(id: number): boolean {
-    const { multiRaft } = this.#context;
-    if (isDiverged(multiRaft.membership.conf, id)) return false;
+    const { cluster } = this.#deps;
+    if (isDiverged(cluster.membership.conf, id)) return false;
     // A learner may hold a copy of the leader's data, so its vote would decide a dispute without the operator.
-    if (multiRaft.membership.conf.verdict?.isDisputed) return false;
-    const isCaughtUp = id === multiRaft.membership.id || multiRaft.metaReplica.raft.isCaughtUp(id);
-    return isCaughtUp && this.#nodes.isEligible(id) && !multiRaft.hasBrokenLink(id);
+    if (cluster.membership.conf.verdict?.isDisputed) return false;
+    const isCaughtUp = id === cluster.nodeId || cluster.metaReplica.isCaughtUp(id);
+    return isCaughtUp && this.#nodes.isEligible(id) && !cluster.hasBrokenLink(id);
   }
 
   #plan(): MemberStep | undefined {
-    const { multiRaft } = this.#context;
-    const { ids, id: leader } = multiRaft.membership;
+    const { cluster } = this.#deps;
+    const { ids, id: leader } = cluster.membership;
     // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
-    if (this.#learners.size === 0 || this.#nodes.isDrainingAnyNode || multiRaft.hasBrokenLink(leader)) return undefined;
+    if (this.#learners.size === 0 || this.#nodes.isDrainingAnyNode || cluster.hasBrokenLink(leader)) return undefined;
     const members = ids.map((id) => this.#describe(id));
     return planMembers(members, leader);
   }
 
   #describe(id: number): PlanMember {
-    const { multiRaft, network, limits, clock } = this.#context;
-    const member = multiRaft.membership.conf.members.get(id);
-    const labels = multiRaft.labelsOf(id);
+    const { cluster, network, limits, clock } = this.#deps;
+    const member = cluster.membership.conf.members.get(id);
+    const labels = cluster.labelsOf(id);
     const { machine = '', zone = '' } = labels;
     const isVoter = member?.role !== ROLE.learner;
-    const isUp = id === multiRaft.membership.id || network.connected(id);
-    const isLost = !isUp && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+    const isUp = id === cluster.nodeId || network.connected(id);
+    const isLost = !isUp && cluster.disconnectedFor(id).ms >= limits.replaceAfterMs;
     const learner = this.#learners.get(id);
     const observedMs = learner === undefined ? 0 : clock.now() - learner.since;
     const isStable = learner?.isFit === true && observedMs >= limits.autopilotDelayMs;
@@ -99,14 +110,14 @@ export class Autopilot {
   }
 
   #start(step: MemberStep): void {
-    const { multiRaft, logger } = this.#context;
+    const { cluster, logger } = this.#deps;
     const isWanted = (): boolean => isDeepStrictEqual(this.#plan(), step);
-    multiRaft.changes.request(step, isWanted, (outcome) => {
+    cluster.metaReplica.changes.request(step, isWanted, (outcome) => {
       if (EraftError.is(outcome)) return; // The next check, on this leader or the next, plans again.
       if (step.type === 'moveVote')
         logger.warn(`node ${step.to} now votes in place of node ${step.from}`, { event: 'vote-moved' });
       else logger.warn(`removed node ${step.id}: it is unreachable and never caught up`, { event: 'join-abandoned' });
     });
-    multiRaft.metaReplica.schedule();
+    cluster.metaReplica.schedule();
   }
 }

@@ -1,4 +1,7 @@
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
   decodeMembersRequest,
@@ -8,9 +11,12 @@ import {
   type NodeInfo,
 } from '../../proto/members.js';
 import type { ReplicaId } from '../../raft/messages.js';
+import type { TlsContext } from '../../tls/tls.js';
+import type { Network } from '../../transport/network.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
-import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
+import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import type { Rejections } from '../routing/rejections.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
@@ -18,12 +24,21 @@ type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
 /** How often to check whether all shards have moved off a node that is being removed. */
 const DRAIN_POLL_MS = 100;
 
+interface MembershipHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly network: Network;
+  readonly tls: TlsContext | undefined;
+  readonly clock: Clock;
+  readonly rejections: Rejections;
+  readonly dispatcher: LeaderDispatcher;
+}
+
 /**
  * Handles requests to list or change the cluster's members. Runs on the leader of the meta group, the Raft group whose
  * members are the nodes of the cluster. A node is drained before it is removed: all its shards move to other nodes.
  */
 export class MembershipHandler {
-  readonly #context: KvContext;
+  readonly #deps: MembershipHandlerDeps;
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
 
@@ -31,8 +46,8 @@ export class MembershipHandler {
    * @param bootstrapId - Identifies the initial cluster (like etcd's initial cluster token), and shows whether it runs
    *   a key-value store or a custom state machine.
    */
-  constructor(context: KvContext, placement: PlacementHandler, bootstrapId: string) {
-    this.#context = context;
+  constructor(deps: MembershipHandlerDeps, placement: PlacementHandler, bootstrapId: string) {
+    this.#deps = deps;
     this.#placement = placement;
     this.#bootstrapId = bootstrapId;
   }
@@ -40,35 +55,38 @@ export class MembershipHandler {
   /**
    * Handles a membership request. A `lead` request asks for node `id` to become the leader.
    *
-   * @returns False if the request started a leadership transfer. The caller must then queue it for the next leader.
    * @throws EraftError ERAFT_BAD_REQUEST, ERAFT_UNAVAILABLE
    */
-  handle(body: Uint8Array, pending: PendingRequest): boolean {
-    const request = decodeMembersRequest(body);
-    const { multiRaft } = this.#context;
-    if (request.type === 'lead' && request.id !== multiRaft.membership.id) {
+  handle(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodeMembersRequest(frameBody(frame));
+    const { cluster, dispatcher, clock } = this.#deps;
+    pending.isAdminChange = request.type !== 'list';
+    if (!dispatcher.serveOrForward(frame, pending, cluster.metaReplica)) return;
+    if (request.type === 'lead' && request.id !== cluster.nodeId) {
       this.#transferLeadershipTo(request.id);
-      return false;
-    }
-    if (request.type === 'list' || request.type === 'lead') {
+      dispatcher.enqueue(frame, pending, cluster.metaReplica); // The next leader responds.
+    } else if (request.type === 'list' || request.type === 'lead') {
       // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
       // event loop.
-      this.#context.clock.endOfTurn(() => this.#reply(pending, multiRaft.membership.conf));
-      return true;
-    }
+      clock.endOfTurn(() => this.#reply(pending, cluster.membership.conf));
+    } else this.#change(request, pending);
+  }
+
+  #change(request: MembershipChange, pending: PendingRequest): void {
+    const { cluster } = this.#deps;
     const clusterKind = clusterKindOf(this.#bootstrapId);
     if (request.type === 'join' && (request.kind ?? 'store') !== clusterKind)
       throw new EraftError(
         'ERAFT_WRONG_CLUSTER',
         `cannot join: the cluster at this address runs ${CLUSTER_KIND_NAMES[clusterKind]}. Check the address`,
       );
-    if (request.type === 'join' && multiRaft.membership.addressOf(multiRaft.membership.id) === '') {
-      const reason = `peers cannot reach node ${multiRaft.membership.id}, because it was started without --peer-listen (option: listen)`;
+    if (request.type === 'join' && cluster.membership.addressOf(cluster.nodeId) === '') {
+      const reason = `peers cannot reach node ${cluster.nodeId}, because it was started without --peer-listen (option: listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${reason}. Restart that node with the option`);
     }
     // A join request has an id only if the joining node has a certificate. One is required if TLS is enabled and not
     // optional.
-    if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
+    if (request.type === 'join' && request.id === undefined && this.#deps.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
     // From here on, a timeout must report that the change may have been applied.
@@ -76,7 +94,7 @@ export class MembershipHandler {
     // False once the request has been answered or its client has disconnected.
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     const finish = (outcome: EraftError | GroupConf): void => {
-      if (EraftError.is(outcome)) this.#context.reject(pending, outcome);
+      if (EraftError.is(outcome)) this.#deps.rejections.reject(pending, outcome);
       else this.#reply(pending, outcome);
     };
     const proposeChange = (): void => {
@@ -85,28 +103,27 @@ export class MembershipHandler {
       const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
       // The change may wait for a long time behind another one. A split in the meantime may place a new shard on the
       // drained node, so `isReady` checks again that the node is empty.
-      multiRaft.changes.request(
+      cluster.metaReplica.changes.request(
         membershipChange,
         isWanted,
         finish,
         /* isReady */ () => !this.#removesNode(request) || !hostsShards(request.id),
       );
-      multiRaft.metaReplica.schedule();
+      cluster.metaReplica.schedule();
     };
     if (this.#removesNode(request)) {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
-      multiRaft.changes.dryRun(request, isWanted, (outcome) => {
+      cluster.metaReplica.changes.dryRun(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) finish(outcome);
-        else this.#context.clock.endOfTurn(() => this.#drainNode(request, isWanted, pending, proposeChange));
+        else this.#deps.clock.endOfTurn(() => this.#drainNode(request, isWanted, pending, proposeChange));
       });
-      multiRaft.metaReplica.schedule();
+      cluster.metaReplica.schedule();
     } else proposeChange();
-    return true;
   }
 
   /** Returns whether the change takes a current member out of the cluster. */
   #removesNode(request: MembershipChange): request is Removal {
-    const { members } = this.#context.multiRaft.membership.conf;
+    const { members } = this.#deps.cluster.membership.conf;
     return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
   }
 
@@ -116,12 +133,12 @@ export class MembershipHandler {
     try {
       const replacement = request.type === 'replace' ? request.by : undefined;
       if (request.force !== true && !this.#placement.checkRemoval(request.id, replacement)) {
-        this.#context.clock.after(DRAIN_POLL_MS, () => this.#drainNode(request, isWanted, pending, onDrained));
+        this.#deps.clock.after(DRAIN_POLL_MS, () => this.#drainNode(request, isWanted, pending, onDrained));
         return;
       }
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#context.reject(pending, error);
+      this.#deps.rejections.reject(pending, error);
       return;
     }
     this.#placement.startDraining(request.id, isWanted);
@@ -136,7 +153,7 @@ export class MembershipHandler {
       return;
     }
     pending.timeoutReason = this.#drainTimeoutReason(node);
-    this.#context.clock.after(DRAIN_POLL_MS, () => {
+    this.#deps.clock.after(DRAIN_POLL_MS, () => {
       if (this.#mayContinue(pending)) this.#waitUntilDrained(node, pending, onDrained);
     });
   }
@@ -147,13 +164,13 @@ export class MembershipHandler {
    */
   #mayContinue(pending: PendingRequest): boolean {
     if (pending.releaseIfAbandoned()) return false;
-    const isLeader = this.#context.multiRaft.metaReplica.raft.role === 'leader';
-    if (!isLeader) this.#context.rejectNotLeader(pending);
+    const isLeader = this.#deps.cluster.metaReplica.role === 'leader';
+    if (!isLeader) this.#deps.rejections.rejectNotLeader(pending);
     return isLeader;
   }
 
   #drainTimeoutReason(node: number): string {
-    const { shards } = this.#context.multiRaft.shardMap;
+    const { shards } = this.#deps.cluster.shardMap;
     const leaderlessShardIds = shards
       .filter(({ nodes, leader }) => leader === 0 && nodes.includes(node))
       .map(({ group }) => group);
@@ -164,9 +181,9 @@ export class MembershipHandler {
 
   /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
   #changeTimeoutReason(leavingNode: number): string {
-    const { multiRaft, network } = this.#context;
-    const unreachable = multiRaft.membership.ids.filter(
-      (id) => id !== multiRaft.membership.id && id !== leavingNode && !network.connected(id),
+    const { cluster, network } = this.#deps;
+    const unreachable = cluster.membership.ids.filter(
+      (id) => id !== cluster.nodeId && id !== leavingNode && !network.connected(id),
     );
     if (unreachable.length === 0) return 'a new voter must catch up with the leader first. Retry';
     const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
@@ -174,28 +191,28 @@ export class MembershipHandler {
   }
 
   #transferLeadershipTo(id: ReplicaId): void {
-    const { multiRaft } = this.#context;
-    if (multiRaft.membership.conf.members.get(id)?.role !== ROLE.voter)
+    const { cluster } = this.#deps;
+    if (cluster.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError(
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: it is not a voter in this cluster`,
       );
-    if (isDiverged(multiRaft.membership.conf, id))
+    if (isDiverged(cluster.membership.conf, id))
       throw new EraftError(
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
       );
-    if (!multiRaft.metaReplica.transferLeadership(id))
+    if (!cluster.metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    multiRaft.metaReplica.schedule();
+    cluster.metaReplica.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {
     // `index` is the log index of the configuration.
-    const { clusterId, index } = this.#context.multiRaft.membership;
+    const { clusterId, index } = this.#deps.cluster.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
     // `nextId` is the next unused node id, and `voters` is the target number of voters. `level` is the feature level,
     // like etcd's cluster version.
@@ -214,18 +231,18 @@ export class MembershipHandler {
   }
 
   #nodeInfo({ members }: GroupConf, id: ReplicaId): NodeInfo {
-    const { multiRaft, network } = this.#context;
-    const isLocalNode = id === multiRaft.membership.id;
+    const { cluster, network } = this.#deps;
+    const isLocalNode = id === cluster.nodeId;
     // A bit set. A member that is neither a voter nor a learner is only in the outgoing half of a joint configuration.
     const role = members.get(id)?.role ?? 0;
     return {
       id,
-      directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
+      directoryId: cluster.membership.directoryIdOf(id) ?? null,
       role: (role & ROLE.voter) !== 0 ? 'voter' : (role & ROLE.learner) !== 0 ? 'learner' : 'leaving',
-      address: multiRaft.clientAddressOf(id),
-      peerAddress: multiRaft.membership.addressOf(id),
+      address: cluster.clientAddressOf(id),
+      peerAddress: cluster.membership.addressOf(id),
       connected: isLocalNode || network.connected(id),
-      leader: id === multiRaft.metaReplica.raft.leader,
+      leader: id === cluster.metaReplica.leader,
     };
   }
 }

@@ -1,10 +1,20 @@
+import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { mayVote } from '../../base/labels.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
+import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
+import type { ControlMessage } from '../../proto/control-messages.js';
+import { frameBody } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { Network } from '../../transport/network.js';
+import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
+import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import type { Rejections } from '../routing/rejections.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
@@ -30,39 +40,56 @@ interface DrainingNode {
   readonly isWanted: () => boolean;
 }
 
+interface PlacementHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly stateMachine: StateMachine;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly client: InternalClient;
+  readonly rejections: Rejections;
+  readonly dispatcher: LeaderDispatcher;
+  readonly sendPlacementCommand: (command: ControlMessage) => void;
+}
+
 /**
  * Handles requests to list, split or move shards by passing them to the placement controller, which chooses the nodes
  * for each shard's replicas and leader. Runs on the leader of the meta group, the Raft group that stores the cluster's
  * metadata.
  */
 export class PlacementHandler {
-  readonly #context: KvContext;
+  readonly #deps: PlacementHandlerDeps;
   readonly #controller: PlacementController;
   #drainingNodes: readonly DrainingNode[] = [];
 
-  constructor(context: KvContext, segmentBytes: number) {
-    const { multiRaft, logger, stateMachine, submit } = context;
-    this.#context = context;
+  constructor(deps: PlacementHandlerDeps, segmentBytes: number) {
+    const { cluster, logger, stateMachine, client, turns } = deps;
+    this.#deps = deps;
     this.#controller = new PlacementController({
-      shardMap: multiRaft.shardMap,
-      systemKeys: new SystemKeyClient(submit),
-      metaGroupId: multiRaft.metaReplica.groupId,
-      metaGroupConf: () => multiRaft.membership.conf,
+      shardMap: cluster.shardMap,
+      systemKeys: new SystemKeyClient(client),
+      metaGroupId: cluster.metaGroupId,
+      metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
       // cluster metadata.
-      isSharded: () => stateMachine.keyRange(multiRaft.metaReplica.groupId)?.system === true,
-      isLeader: () => multiRaft.metaReplica.isEstablishedLeader,
+      isSharded: () => stateMachine.keyRange(cluster.metaGroupId)?.system === true,
+      isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
-      sendCommand: (command) => multiRaft.sendPlacementCommand(command),
-      scheduleTick: () => multiRaft.requestTurn(),
+      sendCommand: deps.sendPlacementCommand,
+      scheduleTick: () => turns.requestTurn(),
       logger,
     });
   }
 
   /** @throws EraftError ERAFT_BAD_REQUEST */
-  handle(body: Uint8Array, pending: PendingRequest): void {
-    const request = decodePlacementRequest(body);
+  handle(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodePlacementRequest(frameBody(frame));
+    // A 'shards' request only lists the shards.
+    pending.isAdminChange = request.type !== 'shards';
+    if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
     const { group, requestId } = pending;
     // From here on, the request may take effect even if it times out.
     pending.dispatchState = 'dispatched';
@@ -73,9 +100,9 @@ export class PlacementHandler {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
       else if (request.type === 'autoSplit')
         // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
-        // whereas `context.reject` also counts it in the metrics.
+        // whereas `reject` also counts it in the metrics.
         pending.fail(outcome);
-      else this.#context.reject(pending, outcome);
+      else this.#deps.rejections.reject(pending, outcome);
     });
   }
 
@@ -83,16 +110,13 @@ export class PlacementHandler {
     // `move` chooses the nodes of a shard, and `lead` its leader.
     if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
     const { shard } = request;
-    if (this.#context.multiRaft.shardMap.find(shard)?.leader === 0)
+    if (this.#deps.cluster.shardMap.find(shard)?.leader === 0)
       return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
-    if (
-      request.type === 'lead' &&
-      this.#context.multiRaft.shardMap.find(shard)?.verdict?.diverged.includes(request.node)
-    )
+    if (request.type === 'lead' && this.#deps.cluster.shardMap.find(shard)?.verdict?.diverged.includes(request.node))
       return `${TIMEOUT_PREFIX}: shard ${shard} has diverged on node ${request.node}. Run eraft shard rebuild ${shard} ${request.node}`;
-    if (request.type === 'lead' && this.#context.multiRaft.hasBrokenLink(request.node))
+    if (request.type === 'lead' && this.#deps.cluster.hasBrokenLink(request.node))
       return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
-    const { links, shardMap } = this.#context.multiRaft;
+    const { links, shardMap } = this.#deps.cluster;
     if (request.type === 'lead' && links.fasterLeaders(request.node, shardMap.find(shard)?.nodes ?? []).length > 0)
       return `${TIMEOUT_PREFIX}: the network of node ${request.node} is, or recently was, too slow for a leader. Run eraft doctor`;
     const nodes = request.type === 'move' ? request.nodes : [request.node];
@@ -109,20 +133,20 @@ export class PlacementHandler {
 
   /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
   #ineligibilityReason(id: number): string {
-    const { multiRaft } = this.#context;
+    const { cluster } = this.#deps;
     if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
-    if (!mayVote(multiRaft.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
-    if (multiRaft.peers.get(id)?.isRepairing === true)
+    if (!mayVote(cluster.labelsOf(id))) return `node ${id} has the label vote=never. Remove the label`;
+    if (cluster.peers.get(id)?.isRepairing === true)
       return `node ${id} is repairing its log. Wait for the repair to finish`;
-    const localHealth = multiRaft.progress.diskFull ? 'full' : 'healthy';
-    const health = id === multiRaft.membership.id ? localHealth : multiRaft.metaReplica.raft.healthOf(id);
+    const localHealth = cluster.progress.diskFull ? 'full' : 'healthy';
+    const health = id === cluster.nodeId ? localHealth : cluster.metaReplica.healthOf(id);
     return health === 'healthy' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
   }
 
   /** Returns whether `id` is this node (`membership.id`) or a connected peer. */
   #isReachable(id: number): boolean {
-    return id === this.#context.multiRaft.membership.id || this.#context.network.connected(id);
+    return id === this.#deps.cluster.nodeId || this.#deps.network.connected(id);
   }
 
   #isDraining(id: number): boolean {
@@ -164,7 +188,7 @@ export class PlacementHandler {
    * not delayed until the next tick.
    */
   beforeTurn(): void {
-    if (this.#controller.hasPendingRequests) this.#controller.tick(this.#context.clock.now());
+    if (this.#controller.hasPendingRequests) this.#controller.tick(this.#deps.clock.now());
   }
 
   /** Fails all pending placement requests. */
@@ -174,17 +198,17 @@ export class PlacementHandler {
 
   /** Describes each node, as input to the placement controller. */
   #describeNodes(): PlanNode[] {
-    const { multiRaft, limits } = this.#context;
-    const { links } = multiRaft;
-    const { ids } = multiRaft.membership;
+    const { cluster, limits } = this.#deps;
+    const { links } = cluster;
+    const { ids } = cluster.membership;
     const eligible = new Set(ids.filter((id) => this.isEligible(id)));
     // The replicas of a node that stays unreachable or must not vote are replaced, but only if enough eligible nodes
     // remain: a replica that may come back is better than none.
     const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
-      const isLost = !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
-      const shouldBeReplaced = canReplace && (isLost || !mayVote(multiRaft.labelsOf(id)));
-      const { machine = '', zone = '' } = multiRaft.labelsOf(id);
+      const isLost = !this.#isReachable(id) && cluster.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const shouldBeReplaced = canReplace && (isLost || !mayVote(cluster.labelsOf(id)));
+      const { machine = '', zone = '' } = cluster.labelsOf(id);
       const remainsInCluster = !shouldBeReplaced && !this.#isDraining(id);
       return {
         id,
@@ -193,7 +217,7 @@ export class PlacementHandler {
         remainsInCluster,
         isHealthy: eligible.has(id),
         isUnreachable: !this.#isReachable(id),
-        isPartiallyPartitioned: multiRaft.hasBrokenLink(id),
+        isPartiallyPartitioned: cluster.hasBrokenLink(id),
         roundTripsMs: links.hasSlowLink
           ? Object.fromEntries(ids.map((peer) => [peer, links.roundTripMs(id, peer)]))
           : undefined,

@@ -1,11 +1,10 @@
 import { EraftError } from '../../base/errors.js';
 import type { SystemKeys } from '../../placement/system-keys.js';
-import { decodeError } from '../../proto/connection-frames.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, type SystemCommand } from '../../proto/system-frames.js';
-import type { Requester } from '../requester.js';
+import { copyBody, type InternalClient } from '../internal-client.js';
 
 const PAGE_KEYS_MAX = 1_000;
 
@@ -15,11 +14,10 @@ const PAGE_KEYS_MAX = 1_000;
  * and values are strings.
  */
 export class SystemKeyClient implements SystemKeys {
-  readonly #submit: (frame: Uint8Array, requester: Requester) => void;
+  readonly #client: InternalClient;
 
-  /** @param submit - Submits a request frame to this node, as a client would. */
-  constructor(submit: (frame: Uint8Array, requester: Requester) => void) {
-    this.#submit = submit;
+  constructor(client: InternalClient) {
+    this.#client = client;
   }
 
   async scan(prefix: string, limit = Number.POSITIVE_INFINITY, reverse = false): Promise<ReadonlyMap<string, string>> {
@@ -28,10 +26,10 @@ export class SystemKeyClient implements SystemKeys {
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
       const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
-      const response = await submitAndGetBody(
-        this.#submit,
+      const response = await this.#client.request(
         encodeSystemScan(first, end, count, reverse),
         FRAME.scanPage,
+        copyBody,
       );
       const { entries, more } = decodeScanPage(response);
       let lastKey = '';
@@ -59,29 +57,10 @@ export class SystemKeyClient implements SystemKeys {
   /** Returns the `COMMAND_STATUS` and the numeric result of the first command, or zeros if there is no command. */
   async #write(commands: readonly SystemCommand[], ifAbsentKey: string): Promise<{ status: number; number: number }> {
     const results = new ResultReader(
-      await submitAndGetBody(this.#submit, encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply),
+      await this.#client.request(encodeSystemWrite(commands, ifAbsentKey), FRAME.writeReply, copyBody),
     );
     if (results.status !== BATCH_STATUS.applied)
       throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
-}
-
-/**
- * Submits `frame`, and resolves with a copy of the response body. `responseKind` is the expected `FRAME` value, which
- * is the first byte of a frame. Rejects with an EraftError if the node sends an error response.
- */
-export function submitAndGetBody(
-  submit: (frame: Uint8Array, requester: Requester) => void,
-  frame: Uint8Array,
-  responseKind: number,
-): Promise<Uint8Array> {
-  return new Promise((resolve, reject) => {
-    const reply = (response: Uint8Array): void => {
-      if (response[0] === responseKind) resolve(frameBody(new Uint8Array(response)));
-      else if (response[0] === FRAME.error) reject(decodeError(frameBody(response)));
-    };
-    // `alive` tells the node that the requester still wants the response.
-    submit(frame, { alive: true, reply });
-  });
 }

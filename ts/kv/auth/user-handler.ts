@@ -1,17 +1,21 @@
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Requester } from '../requester.js';
-import { awaitResponse } from '../responses.js';
+import type { Rejections } from '../routing/rejections.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher } from './user-refresher.js';
-import { UserStore } from './user-store.js';
+import type { UserStore } from './user-store.js';
 import { applyUserChange, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
 
 export interface UserOptions {
@@ -25,8 +29,6 @@ export interface UserOptions {
   readonly policy: AccessPolicy | undefined;
 }
 
-/** Sends a request to the node `to`. `requester` receives the response. Returns false if the node is unreachable. */
-type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, deadlineMs: number) => boolean;
 /**
  * A user change with its id. The field `change` is that id, which the client chooses at random so that a retry is
  * recognized.
@@ -44,6 +46,17 @@ const CONFIRM_TIMEOUT_MS = 3_000;
 /** How long any other change waits for the nodes to load it. */
 const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
 
+interface UserHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly wallClocks: WallClocks;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly client: InternalClient;
+  readonly rejections: Rejections;
+  readonly userStore: UserStore;
+}
+
 /**
  * Handles requests to list or change users and their tokens, on any node. All users are stored in one replicated value,
  * the user table.
@@ -57,29 +70,24 @@ const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
  */
 export class UserHandler {
   readonly access: AccessControl;
-  readonly #context: KvContext;
-  readonly #userStore: UserStore;
+  readonly #deps: UserHandlerDeps;
   readonly #accounts: Accounts | undefined;
   /** Keeps this node's copy of the user table up to date. Undefined if access control is disabled. */
   readonly #refresher: UserRefresher | undefined;
-  readonly #sendToPeer: SendToPeer;
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
   #queueTail: Promise<unknown> = Promise.resolve();
   #queuedCount = 0;
 
-  constructor(context: KvContext, options: UserOptions, sendToPeer: SendToPeer) {
+  constructor(deps: UserHandlerDeps, options: UserOptions) {
     const { auth, rootToken, policy, maxAgeMs } = options;
-    const unixMs = (): number => context.multiRaft.wallClocks.now().earliest;
-    const accounts = auth ? new Accounts(rootToken, context.clock, unixMs, maxAgeMs) : undefined;
-    this.access = new AccessControl(
-      accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
-      new AuditLog(context.logger, context.clock),
-    );
-    this.#context = context;
-    this.#userStore = new UserStore(context);
-    this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
+    const { cluster, stateMachine, clock, logger, userStore } = deps;
+    const unixMs = (): number => deps.wallClocks.now().earliest;
+    const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
+    this.access = new AccessControl(accounts?.policy ?? policy ?? ALLOW_ALL_POLICY, new AuditLog(logger, clock));
+    this.#deps = deps;
+    this.#refresher =
+      accounts && new UserRefresher({ cluster, stateMachine, clock, logger, userStore }, accounts, this.access);
     this.#accounts = accounts;
-    this.#sendToPeer = sendToPeer;
   }
 
   /** False while users are turned away because this node has no usable copy of the user table. */
@@ -99,7 +107,7 @@ export class UserHandler {
         const error = EraftError.is(cause)
           ? cause
           : new EraftError('ERAFT_FAILED', String(cause), { outcome: 'unknown' });
-        this.#context.reject(pending, error);
+        this.#deps.rejections.reject(pending, error);
       },
     );
   }
@@ -112,7 +120,7 @@ export class UserHandler {
       return { users, ...this.#describeUnconfirmed(isRevocation ? unconfirmedNodes : []) };
     }
     if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
-    if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
+    if (request.type === 'list') return { users: (await this.#deps.userStore.readLatest()).table.users.map(toUser) };
     if (request.type === 'confirm') return this.#describeUnconfirmed(await this.#refreshAllNodes(/* durably */ true));
     // A peer sends `refresh` or `persist` after it has changed a user.
     await this.#refresh(/* durably */ request.type === 'persist');
@@ -120,13 +128,13 @@ export class UserHandler {
   }
 
   #describeUnconfirmed(unconfirmedNodes: readonly number[]): object {
-    const { conf } = this.#context.multiRaft.membership;
+    const { conf } = this.#deps.cluster.membership;
     return { unconfirmedNodes, divergedNodes: unconfirmedNodes.filter((node) => isDiverged(conf, node)) };
   }
 
   /** Loads the latest user table, and with `durably`, waits until this node's store has flushed it. */
   async #refresh(durably: boolean): Promise<void> {
-    const deadline = this.#context.clock.now() + CONFIRM_TIMEOUT_MS;
+    const deadline = this.#deps.clock.now() + CONFIRM_TIMEOUT_MS;
     await this.#refresher?.refresh();
     if (durably && (await this.#refresher?.waitUntilDurable(deadline)) === false)
       throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not written the latest user table to disk yet');
@@ -151,7 +159,7 @@ export class UserHandler {
     // Retry until the request times out or its client disconnects. `releaseIfAbandoned` then returns true, and releases
     // the request's share of the node's request budget.
     while (!pending.releaseIfAbandoned()) {
-      const { revision, table } = await this.#userStore.readLatest();
+      const { revision, table } = await this.#deps.userStore.readLatest();
       // `table.changes` holds the ids of recent changes. If this id is among them, the request is a retry.
       if (table.changes.includes(request.change)) return { table, isRevocation: mayRevokeAccess(request, undefined) };
       // Loading the table closes the callers whose rights it revokes. The sender of this request may be one of them.
@@ -161,8 +169,8 @@ export class UserHandler {
           'ERAFT_FORBIDDEN',
           'the token or the rights of the caller changed while the request was waiting',
         );
-      const updatedTable = applyUserChange(table, request, this.#context.multiRaft.wallClocks.now());
-      if (await this.#userStore.compareAndSwap(revision, updatedTable))
+      const updatedTable = applyUserChange(table, request, this.#deps.wallClocks.now());
+      if (await this.#deps.userStore.compareAndSwap(revision, updatedTable))
         return { table: updatedTable, isRevocation: mayRevokeAccess(request, table) };
     }
     throw new EraftError(
@@ -176,7 +184,7 @@ export class UserHandler {
    * that have not confirmed that in time. They learn of the change later, through Raft replication.
    */
   async #refreshAllNodes(durably: boolean): Promise<number[]> {
-    const { membership } = this.#context.multiRaft;
+    const { membership } = this.#deps.cluster;
     const confirmed = new Set<number>();
     const refresh = async (node: number): Promise<void> => {
       await (node === membership.id ? this.#refresh(durably) : this.#refreshPeer(node, durably));
@@ -189,10 +197,7 @@ export class UserHandler {
 
   #refreshPeer(node: number, durably: boolean): Promise<void> {
     const frame = encodeJson({ type: durably ? 'persist' : 'refresh' }, FRAME.users, META_GROUP, /* requestId */ 0);
-    const send = (requester: Requester): void => {
-      if (!this.#sendToPeer(frame, requester, node, durably ? CONFIRM_TIMEOUT_MS : REFRESH_TIMEOUT_MS))
-        throw new EraftError('ERAFT_UNAVAILABLE', `node ${node} is unreachable`);
-    };
-    return awaitResponse(send, FRAME.usersReply, () => undefined);
+    const timeoutMs = durably ? CONFIRM_TIMEOUT_MS : REFRESH_TIMEOUT_MS;
+    return this.#deps.client.requestFromPeer(node, frame, FRAME.usersReply, () => undefined, timeoutMs);
   }
 }

@@ -1,8 +1,11 @@
+import type { Clock } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
-import { UserStore, type VersionedUserTable } from './user-store.js';
+import type { UserStore, VersionedUserTable } from './user-store.js';
 import { NO_USERS, type UserTable } from './user-table.js';
 
 const LOCAL_POLL_MS = 200;
@@ -12,6 +15,14 @@ const DURABLE_POLL_MS = 5;
 /** How long a new table waits for the disk before it is loaded anyway. */
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
+
+interface UserRefresherDeps {
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly userStore: UserStore;
+}
 
 /**
  * Keeps a node's in-memory accounts in sync with the replicated user table. Used only if access control is enabled. The
@@ -30,8 +41,7 @@ const ignore = (): void => undefined;
  * Tested:  test/auth/cluster.test.ts
  */
 export class UserRefresher {
-  readonly #context: KvContext;
-  readonly #userStore: UserStore;
+  readonly #deps: UserRefresherDeps;
   readonly #accounts: Accounts;
   readonly #access: AccessControl;
   /** The revision of the loaded user table, or -1 before the first load. */
@@ -48,9 +58,8 @@ export class UserRefresher {
   #isPollingLocal = false;
   #isPollingLeader = false;
 
-  constructor(context: KvContext, accounts: Accounts, access: AccessControl) {
-    this.#context = context;
-    this.#userStore = new UserStore(context);
+  constructor(deps: UserRefresherDeps, accounts: Accounts, access: AccessControl) {
+    this.#deps = deps;
     this.#accounts = accounts;
     this.#access = access;
   }
@@ -67,9 +76,9 @@ export class UserRefresher {
 
   /** Loads the latest user table with a linearizable read. The accounts then count as up to date for a limited time. */
   async refresh(): Promise<void> {
-    const now = this.#context.clock.now();
-    if ((await this.#userStore.latestRevision()) > this.#revision)
-      await this.loadIfNewer(await this.#userStore.readLatest());
+    const now = this.#deps.clock.now();
+    if ((await this.#deps.userStore.latestRevision()) > this.#revision)
+      await this.loadIfNewer(await this.#deps.userStore.readLatest());
     this.#accounts.markConfirmed(now);
   }
 
@@ -78,14 +87,14 @@ export class UserRefresher {
    * happened by `deadline`.
    */
   waitUntilDurable(deadline: number): Promise<boolean> {
-    return this.#waitUntilFlushed(this.#revision, () => this.#context.clock.now() >= deadline);
+    return this.#waitUntilFlushed(this.#revision, () => this.#deps.clock.now() >= deadline);
   }
 
   async #waitUntilFlushed(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
-    const { clock, multiRaft } = this.#context;
+    const { clock, cluster } = this.#deps;
     while (this.#stored.revision < revision || !this.#isStoredFlushed) {
       // The store of a diverged replica is not read, so waiting would not help.
-      if (shouldGiveUp() || multiRaft.metaReplica.isDiverged) return false;
+      if (shouldGiveUp() || cluster.metaReplica.isDiverged) return false;
       if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
       await new Promise<void>((resolve) => clock.after(DURABLE_POLL_MS, resolve));
     }
@@ -93,20 +102,20 @@ export class UserRefresher {
   }
 
   get #isStoredFlushed(): boolean {
-    return this.#context.stateMachine.flushedIndex(META_GROUP) >= this.#stored.appliedIndex;
+    return this.#deps.stateMachine.flushedIndex(META_GROUP) >= this.#stored.appliedIndex;
   }
 
   async #pollLocal(): Promise<void> {
     // The user table is stored in the meta group, the Raft group that holds cluster metadata.
-    const { metaReplica, membership } = this.#context.multiRaft;
-    const { applied } = metaReplica.applier;
+    const { metaReplica, membership } = this.#deps.cluster;
+    const applied = metaReplica.appliedIndex;
     // The store lags behind the log after a crash or a join. It may then hold a table that was replaced long ago.
-    const isCatchingUp = this.#revision < 0 && applied < Math.max(metaReplica.raft.commit, membership.index);
+    const isCatchingUp = this.#revision < 0 && applied < Math.max(metaReplica.commitIndex, membership.index);
     if (applied === this.#polledAppliedIndex || isCatchingUp) return;
     this.#isPollingLocal = true;
     try {
-      const revision = await this.#userStore.localRevision();
-      const newTable = revision > this.#seenRevision ? await this.#userStore.readLocal() : undefined;
+      const revision = await this.#deps.userStore.localRevision();
+      const newTable = revision > this.#seenRevision ? await this.#deps.userStore.readLocal() : undefined;
       this.#flushIfChanged(revision, membership.index <= applied ? membership.index : this.#stored.confIndex);
       this.#polledAppliedIndex = applied;
       // The load is not awaited, because it may need further polls.
@@ -122,7 +131,7 @@ export class UserRefresher {
    */
   #flushIfChanged(revision: number, confIndex: number): void {
     if (revision === 0 || (revision === this.#stored.revision && confIndex === this.#stored.confIndex)) return;
-    const { stateMachine } = this.#context;
+    const { stateMachine } = this.#deps;
     this.#stored = { revision, confIndex, appliedIndex: stateMachine.appliedIndex(META_GROUP) };
     if (!this.#isStoredFlushed) stateMachine.flush();
   }
@@ -152,16 +161,16 @@ export class UserRefresher {
   async loadIfNewer({ revision, table }: VersionedUserTable): Promise<void> {
     if (revision <= this.#revision) return;
     this.#seenRevision = Math.max(this.#seenRevision, revision);
-    const { clock, multiRaft } = this.#context;
+    const { clock, cluster } = this.#deps;
     const deadline = clock.now() + LOAD_DELAY_MS_MAX;
-    await this.#waitUntilFlushed(revision, () => multiRaft.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
+    await this.#waitUntilFlushed(revision, () => cluster.metaReplica.isDiskUnhealthy || clock.now() >= deadline);
     if (revision <= this.#revision) return;
     this.#revision = revision;
     this.#loadedTable = table;
     this.#accounts.setUsers(table.users);
     this.#access.revalidateCallers();
     if (!this.#accounts.hasAdministrator)
-      this.#context.logger.warn(
+      this.#deps.logger.warn(
         'access control is enabled, but this node has no root token and no admin user: see docs/security.md',
       );
   }

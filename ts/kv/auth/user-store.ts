@@ -1,13 +1,16 @@
 // Reads and writes the user table. It is one JSON value in the meta group (the Raft group that stores the cluster's
 // metadata), under a key that clients cannot address. See native/core/src/store/apply/users.rs.
 import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
+import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { submitAndGetBody } from '../admin/system-keys.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import { copyBody, type InternalClient } from '../internal-client.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 export interface VersionedUserTable {
@@ -16,17 +19,26 @@ export interface VersionedUserTable {
   readonly table: UserTable;
 }
 
-export class UserStore {
-  readonly #context: KvContext;
+interface UserStoreDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+  readonly stateMachine: StateMachine;
+  readonly logger: Logger;
+  readonly client: InternalClient;
+}
 
-  constructor(context: KvContext) {
-    this.#context = context;
+export class UserStore {
+  readonly #deps: UserStoreDeps;
+
+  constructor(deps: UserStoreDeps) {
+    this.#deps = deps;
   }
 
   /** Reads the table linearizably, which requires a quorum of the meta group. The scan returns at most one entry. */
   async readLatest(): Promise<VersionedUserTable> {
     return this.#decodeTable(
-      await submitAndGetBody(this.#context.submit, encodeUsersScan(/* keysOnly */ false), FRAME.scanPage),
+      await this.#deps.client.request(encodeUsersScan(/* keysOnly */ false), FRAME.scanPage, copyBody),
     );
   }
 
@@ -42,15 +54,13 @@ export class UserStore {
 
   /** Returns the table's revision from a linearizable read. */
   async latestRevision(): Promise<number> {
-    return revisionOf(
-      await submitAndGetBody(this.#context.submit, encodeUsersScan(/* keysOnly */ true), FRAME.scanPage),
-    );
+    return revisionOf(await this.#deps.client.request(encodeUsersScan(/* keysOnly */ true), FRAME.scanPage, copyBody));
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
-    const results = new ResultReader(await submitAndGetBody(this.#context.submit, frame, FRAME.writeReply));
+    const results = new ResultReader(await this.#deps.client.request(frame, FRAME.writeReply, copyBody));
     // The reply has one result. `results.number` is 1 if the table was replaced.
     return results.next() && results.number === 1;
   }
@@ -60,22 +70,22 @@ export class UserStore {
    * queues, so that a user cannot delay its own revocation by filling them.
    */
   #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
-    const { multiRaft, stateMachine } = this.#context;
-    if (multiRaft.metaReplica.isDiverged) return Promise.reject(multiRaft.metaReplica.divergedError());
+    const { cluster, stateMachine, tags, turns } = this.#deps;
+    if (cluster.metaReplica.isDiverged) return Promise.reject(cluster.metaReplica.divergedError());
     return new Promise((resolve, reject) => {
       // The tag is a request id: the storage engine's asynchronous response is passed to this callback. Status 0 is
       // success.
-      const tag = multiRaft.tags.register((status, bytes, start, end) => {
+      const tag = tags.register((status, bytes, start, end) => {
         if (status === 0) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
-        stateMachine.scan(multiRaft.metaReplica.groupId, tag, body, 0, body.length);
+        stateMachine.scan(cluster.metaGroupId, tag, body, 0, body.length);
         // Have the event loop collect the response.
-        multiRaft.requestTurn();
+        turns.requestTurn();
       } catch (error) {
-        multiRaft.tags.release(tag);
+        tags.release(tag);
         throw error;
       }
     });
@@ -86,7 +96,7 @@ export class UserStore {
     if (!entries.next()) return { revision: 0, table: NO_USERS };
     const table = decodeUserTable(entries.copyValue());
     if (table === undefined)
-      this.#context.logger.error('the stored user table cannot be decoded. Use a root token to add the users again');
+      this.#deps.logger.error('the stored user table cannot be decoded. Use a root token to add the users again');
     return { revision: entries.revision, table: table ?? NO_USERS };
   }
 }

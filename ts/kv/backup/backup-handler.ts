@@ -1,8 +1,17 @@
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type BackupRequest, END_OF_BACKUP, encodeBackupReply } from '../../proto/backup-frames.js';
-import type { KvContext } from '../context.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import {
+  type BackupRequest,
+  decodeBackupRequest,
+  END_OF_BACKUP,
+  encodeBackupReply,
+} from '../../proto/backup-frames.js';
+import { frameBody } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
+import type { Forwarder } from '../routing/forwarder.js';
+import type { Rejections } from '../routing/rejections.js';
 import type { BackupSource, ByteStream } from './backup-source.js';
 
 /** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
@@ -88,28 +97,43 @@ class BackupSession {
   }
 }
 
+interface BackupHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly rejections: Rejections;
+  readonly forwarder: Forwarder;
+}
+
 /**
  * Serves backups, one chunk per request. A client requests a whole backup from any node. That node in turn requests
  * single shards from the peers that hold them.
  */
 export class BackupHandler {
-  readonly #context: KvContext;
+  readonly #deps: BackupHandlerDeps;
   readonly #source: BackupSource;
   readonly #sessions = new Map<number, BackupSession>();
 
-  constructor(context: KvContext, source: BackupSource) {
-    this.#context = context;
+  constructor(deps: BackupHandlerDeps, source: BackupSource) {
+    this.#deps = deps;
     this.#source = source;
   }
 
   /**
-   * Handles a backup request that is addressed to this node, or to no particular node. The special chunk index
-   * `END_OF_BACKUP` closes the backup.
+   * Brings a request to the node that is producing the backup, because a client may switch nodes between chunks. Node
+   * zero means that any node may start the backup.
    */
-  handle({ backupId: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
-    const { clock, multiRaft } = this.#context;
+  handle(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodeBackupRequest(frameBody(frame));
+    if (request.node === this.#deps.cluster.nodeId || request.node === 0) this.#serve(request, pending);
+    else if (pending.isLeaderOnly || !this.#deps.forwarder.forward(frame, pending, request.node))
+      throw new EraftError('ERAFT_UNAVAILABLE', `node ${request.node}, which is producing the backup, is unreachable`);
+  }
+
+  /** The special chunk index `END_OF_BACKUP` closes the backup. */
+  #serve({ backupId: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
+    const { clock, cluster } = this.#deps;
     const respond = (data: Uint8Array): void =>
-      pending.reply(encodeBackupReply({ node: multiRaft.membership.id, data }, pending.group, pending.requestId));
+      pending.reply(encodeBackupReply({ node: cluster.nodeId, data }, pending.group, pending.requestId));
     if (chunkIndex === END_OF_BACKUP) {
       this.#closeSession(id);
       respond(new Uint8Array(0));
@@ -119,7 +143,7 @@ export class BackupHandler {
     session.onRequest(pending, clock.now());
     session.getChunk(chunkIndex).then(respond, (error: EraftError) => {
       this.#closeSession(id);
-      this.#context.reject(pending, error);
+      this.#deps.rejections.reject(pending, error);
     });
   }
 
@@ -145,7 +169,7 @@ export class BackupHandler {
     }
     // The source retries an unavailable shard only while the session is still open.
     const isStillOpen = (): boolean => this.#sessions.get(id) === session;
-    const metaGroup = this.#context.multiRaft.metaReplica.groupId;
+    const metaGroup = this.#deps.cluster.metaGroupId;
     // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
     // group, which holds the cluster's metadata.
     const onWaitingFor = (shard: number): void =>
@@ -162,7 +186,7 @@ export class BackupHandler {
 
   /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
   #evictIdle(): void {
-    const now = this.#context.clock.now();
+    const now = this.#deps.clock.now();
     const idleRequesters = new Set<Requester | null>();
     for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#sessions) {
       const isIdle = !isSingleShard && !isFinished && now - lastRequestAt > EVICTION_IDLE_MS;

@@ -1,12 +1,14 @@
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import { UserStore } from '../auth/user-store.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { UserStore } from '../auth/user-store.js';
 import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
-import { awaitResponse } from '../responses.js';
+import type { InternalClient } from '../internal-client.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 import type { SnapshotHandler } from './snapshot-handler.js';
 
@@ -27,6 +29,15 @@ const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
 
 export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
 
+interface BackupSourceDeps {
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly client: InternalClient;
+  readonly userStore: UserStore;
+}
+
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
  * meta group (group 1) holds all keys, and its snapshot is the whole backup. After that it holds only metadata, and its
@@ -42,13 +53,13 @@ export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
  * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
  */
 export class BackupSource {
-  readonly #context: KvContext;
+  readonly #deps: BackupSourceDeps;
   readonly #raftSnapshots: SnapshotHandler;
   readonly #snapshotCoordinator: SnapshotCoordinator;
 
-  constructor(context: KvContext, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
+  constructor(deps: BackupSourceDeps, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
     this.#snapshotCoordinator = snapshotCoordinator;
-    this.#context = context;
+    this.#deps = deps;
     this.#raftSnapshots = snapshots;
   }
 
@@ -60,16 +71,16 @@ export class BackupSource {
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
   async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
-    if (this.#context.multiRaft.metaReplica.isDiverged) {
+    if (this.#deps.cluster.metaReplica.isDiverged) {
       yield* this.#streamWithRetry(() => this.#streamFromLeader(), shouldRetry);
       return;
     }
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetryUnsplit = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
     if (yield* this.#streamWithRetry(() => this.#streamUnsplitStore(), mayRetryUnsplit)) return;
-    const { metaReplica, membership } = this.#context.multiRaft;
+    const { metaReplica, membership } = this.#deps.cluster;
     // The shards can be backed up while the meta group has no leader (0).
-    const metaGroupIfAvailable = (): number[] => (metaReplica.raft.leader === 0 ? [] : [META_GROUP]);
+    const metaGroupIfAvailable = (): number[] => (metaReplica.leader === 0 ? [] : [META_GROUP]);
     const unboundedRange = { first: '', end: '' };
     // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
     const snapshot = await this.#snapshotCoordinator.acquire(
@@ -107,20 +118,17 @@ export class BackupSource {
 
   /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
   #streamFromLeader(): ByteStream {
-    const { metaReplica } = this.#context.multiRaft;
-    const { leader, role } = metaReplica.raft;
+    const { metaReplica } = this.#deps.cluster;
+    const { leader, role } = metaReplica;
     if (leader === 0 || role === 'leader') throw metaReplica.divergedError();
     return this.#streamRemoteShard(/* snapshotId */ 0, metaReplica.groupId, leader);
   }
 
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
   async *#streamUnsplitStore(): ByteStream {
-    const { multiRaft, stateMachine } = this.#context;
-    const group = multiRaft.metaReplica.groupId;
-    if (
-      stateMachine.keyRange(group)?.system === true ||
-      multiRaft.shardMap.shards.some((shard) => shard.group !== group)
-    )
+    const { cluster, stateMachine } = this.#deps;
+    const group = cluster.metaGroupId;
+    if (stateMachine.keyRange(group)?.system === true || cluster.shardMap.shards.some((shard) => shard.group !== group))
       return;
     // Learn the leader's revision, and then wait until the local replica has applied it.
     const minRevision = await this.#probeRevision(
@@ -145,11 +153,10 @@ export class BackupSource {
    *   leader, in which case this node's replica is used.
    */
   async *#streamUsers(streamPinned: (() => ByteStream) | undefined): ByteStream {
-    const { multiRaft, stateMachine } = this.#context;
-    const userStore = new UserStore(this.#context);
+    const { cluster, stateMachine } = this.#deps;
     const hasUsers =
-      (await userStore.localRevision()) > 0 ||
-      (multiRaft.metaReplica.raft.leader !== 0 && (await userStore.latestRevision()) > 0);
+      (await this.#deps.userStore.localRevision()) > 0 ||
+      (cluster.metaReplica.leader !== 0 && (await this.#deps.userStore.latestRevision()) > 0);
     if (!hasUsers) return;
     if (streamPinned !== undefined) yield* streamPinned();
     else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#raftSnapshots.streamSnapshot(META_GROUP);
@@ -171,14 +178,14 @@ export class BackupSource {
       } catch (error) {
         if (hasStarted || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
       }
-      await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
+      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
     }
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
   async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
     // A random non-zero id, by which the other node recognizes the requests of this transfer.
-    const backupId = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
+    const backupId = 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
     try {
       for (let chunkIndex = 0; ; chunkIndex++) {
@@ -193,17 +200,17 @@ export class BackupSource {
     } finally {
       const closeRequest = encodeBackupRequest({ backupId, node, chunkIndex: END_OF_BACKUP }, group);
       // End an unfinished transfer. The second argument is a requester that stays connected and ignores the response.
-      if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
+      if (!isComplete) this.#deps.client.notify(closeRequest);
     }
   }
 
   /** Fetches one chunk. Retries the same node for a while, because no other node has the read snapshot. */
   async #fetchChunk(frame: Uint8Array, chunkIndex: number): Promise<BackupReply> {
-    const { clock } = this.#context;
+    const { clock } = this.#deps;
     const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;
     for (;;) {
       try {
-        return await this.#request(frame, FRAME.backupChunk, (body) => {
+        return await this.#deps.client.request(frame, FRAME.backupChunk, (body) => {
           const reply = decodeBackupReply(body);
           return { ...reply, data: reply.data.slice() };
         });
@@ -228,10 +235,6 @@ export class BackupSource {
 
   /** Sends a revision probe, and returns the revision in its response. */
   #probeRevision(frame: Uint8Array): Promise<number> {
-    return this.#request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
-  }
-
-  #request<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return awaitResponse((requester) => this.#context.submit(frame, requester), kind, decode);
+    return this.#deps.client.request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
   }
 }

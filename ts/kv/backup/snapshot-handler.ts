@@ -12,10 +12,10 @@ export interface SnapshotProvider {
 
 /** Creates and streams Raft snapshots for backups and compaction requests. */
 export class SnapshotHandler {
-  readonly #multiRaft: SnapshotProvider;
+  readonly #provider: SnapshotProvider;
 
-  constructor(multiRaft: SnapshotProvider) {
-    this.#multiRaft = multiRaft;
+  constructor(provider: SnapshotProvider) {
+    this.#provider = provider;
   }
 
   /**
@@ -24,7 +24,7 @@ export class SnapshotHandler {
    * all snapshots.
    */
   compact(): Promise<SnapshotInfo> {
-    return this.#multiRaft.compact();
+    return this.#provider.compact();
   }
 
   /**
@@ -39,13 +39,13 @@ export class SnapshotHandler {
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */
   async *streamSnapshot(group: number, snapshotId = 0): AsyncGenerator<Uint8Array, void, undefined> {
-    const files = this.#multiRaft.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
+    const files = this.#provider.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
     const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group }));
     try {
       for (;;) {
         const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));
-        if (this.#multiRaft.find(group)?.isDiverged)
+        if (this.#provider.find(group)?.isDiverged)
           throw new EraftError(
             'ERAFT_SNAPSHOT_LOST',
             `the replica of shard ${group} that this backup was reading has diverged. Start a new backup`,

@@ -2,23 +2,30 @@
 // process.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { CACHED_READ } from '../../storage/index.js';
-import type { KvContext } from '../context.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import { CACHED_READ, type StateMachine } from '../../storage/index.js';
 import type { Shard } from '../shard.js';
+import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed } from './read-executor.js';
 
 /** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
 export type CachedValue = OwnedBytes | undefined | null;
 
+interface CachedReadsDeps {
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly counters: Counters;
+}
+
 export class CachedReads {
-  readonly #context: KvContext;
+  readonly #deps: CachedReadsDeps;
   readonly #shards: ReadonlyMap<number, Shard>;
   /** Holds the encoded key. Each character of a JavaScript string takes at most three bytes of UTF-8. */
   readonly #keyBuffer = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
   #valueBuffer = new Uint8Array(256);
 
-  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
-    this.#context = context;
+  constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, Shard>) {
+    this.#deps = deps;
     this.#shards = shards;
   }
 
@@ -28,7 +35,7 @@ export class CachedReads {
    * @throws EraftError if the data directory is not the one that the cluster has recorded for this node.
    */
   getCached(key: Bytes): CachedValue {
-    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    const error = checkLocalReadsAllowed(this.#deps.cluster);
     if (error !== null) throw error;
     return this.#lookUp(key, /* isLinearizable */ false);
   }
@@ -38,8 +45,8 @@ export class CachedReads {
    * ordinary read reports any error.
    */
   tryRead(key: Bytes, isLinearizable: boolean): CachedValue {
-    const { multiRaft, counters } = this.#context;
-    if (multiRaft.isStopped || checkLocalReadsAllowed(multiRaft) !== null) return null;
+    const { cluster, counters } = this.#deps;
+    if (cluster.isStopped || checkLocalReadsAllowed(cluster) !== null) return null;
     let value: CachedValue;
     try {
       value = this.#lookUp(key, isLinearizable);
@@ -62,7 +69,7 @@ export class CachedReads {
     const shard = key === null ? undefined : this.#shardOf(key);
     if (key === null || shard === undefined || shard.replica.isDiverged) return null;
     if (isLinearizable ? !canSkipReadIndex(shard) : shard.expiry.isDowntimePending) return null;
-    const { stateMachine } = this.#context;
+    const { stateMachine } = this.#deps;
     let length = stateMachine.getCached(shard.replica.groupId, key, this.#valueBuffer);
     if (length <= CACHED_READ.bufferTooSmall) {
       this.#valueBuffer = new Uint8Array(CACHED_READ.bufferTooSmall - length);
@@ -87,7 +94,7 @@ export class CachedReads {
    * group, the cluster's initial Raft group.
    */
   #shardOf(key: Uint8Array): Shard | undefined {
-    const { shardMap, metaReplica } = this.#context.multiRaft;
+    const { shardMap, metaReplica } = this.#deps.cluster;
     const { shards } = shardMap;
     const descriptor =
       shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
@@ -106,8 +113,8 @@ function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
     // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
-    replica.raft.conf.allVoters.length === 1 &&
-    replica.raft.conf.isVoter(replica.raft.id) &&
+    replica.latestConf.allVoters.length === 1 &&
+    replica.latestConf.isVoter(replica.replicaId) &&
     // If a key's TTL has run out but its deletion is not applied yet, the read must wait.
     !expiry.shouldDelayReads()
   );

@@ -1,11 +1,15 @@
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
+import type { BufferPool } from '../../multiraft/log/staging.js';
+import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { RequestBudget } from '../request-budget.js';
 import type { ResponseSink } from '../requester.js';
+import type { Rejections } from '../routing/rejections.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { type PendingScan, paddedReadBytes, READ_PREFIX_BYTES, ReadRound } from './read-round.js';
 
@@ -39,9 +43,9 @@ const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
  * the one that the cluster has recorded for it, for example after a wipe. Lost keys would then appear never to have
  * existed.
  */
-export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): EraftError | null {
-  return multiRaft.membership.state === 'identityMismatch'
-    ? new EraftError('ERAFT_IDENTITY_MISMATCH', multiRaft.problem)
+export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null {
+  return cluster.membership.state === 'identityMismatch'
+    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem)
     : null;
 }
 
@@ -49,6 +53,15 @@ export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): Eraft
 interface ReadyScan {
   readonly round: ReadRound;
   readonly scan: PendingScan;
+}
+
+interface ReadExecutorDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+  readonly bufferPool: BufferPool;
+  readonly stateMachine: StateMachine;
+  readonly rejections: Rejections;
 }
 
 /**
@@ -61,7 +74,7 @@ interface ReadyScan {
  * other clients.
  */
 export class ReadExecutor {
-  readonly #context: KvContext;
+  readonly #deps: ReadExecutorDeps;
   readonly #parked = new ParkedReads();
   readonly #parkedBudget: RequestBudget;
   /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
@@ -88,8 +101,8 @@ export class ReadExecutor {
   #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
 
   /** @param parkedBudget - Limits the number and total size of the requests that wait for their sink to drain. */
-  constructor(context: KvContext, parkedBudget: RequestBudget) {
-    this.#context = context;
+  constructor(deps: ReadExecutorDeps, parkedBudget: RequestBudget) {
+    this.#deps = deps;
     this.#parkedBudget = parkedBudget;
   }
 
@@ -105,7 +118,7 @@ export class ReadExecutor {
 
   /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
   resume(): void {
-    if (!this.#parked.isEmpty) this.#context.multiRaft.requestTurn();
+    if (!this.#parked.isEmpty) this.#deps.turns.requestTurn();
   }
 
   serve(): void {
@@ -116,7 +129,7 @@ export class ReadExecutor {
     if (this.#scansBySink.size > 0) this.#serveScans();
     // At `ASYNC_READS_MAX` no turn is requested here, because the next read that completes requests one.
     if ((hasUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX)
-      this.#context.multiRaft.requestTurn();
+      this.#deps.turns.requestTurn();
   }
 
   /**
@@ -125,8 +138,8 @@ export class ReadExecutor {
    */
   sweep(): void {
     this.#parked.sweep(({ tag, pending }) => {
-      this.#context.multiRaft.tags.release(tag);
-      if (!pending.releaseIfAbandoned()) this.#context.rejectNotLeader(pending);
+      this.#deps.tags.release(tag);
+      if (!pending.releaseIfAbandoned()) this.#deps.rejections.rejectNotLeader(pending);
     });
   }
 
@@ -135,7 +148,7 @@ export class ReadExecutor {
    * refers to the callback.
    */
   registerCompletion(pending: PendingRequest, round: ReadRound): number {
-    return this.#context.multiRaft.tags.register((status, bytes, start, end) => {
+    return this.#deps.tags.register((status, bytes, start, end) => {
       const body = this.#bodiesForRetry.size === 0 ? undefined : this.#bodiesForRetry.get(pending);
       if (body !== undefined) this.#bodiesForRetry.delete(pending);
       const isLarge = end - start > SMALL_RESPONSE_BYTES;
@@ -152,10 +165,11 @@ export class ReadExecutor {
 
   /** Serves rounds in order until a limit is reached. Returns the unfinished rounds. */
   #serveRounds(rounds: ReadRound[], isUnparked: boolean): ReadRound[] {
-    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    const identityError = checkLocalReadsAllowed(this.#deps.cluster);
     let doneCount = 0;
     for (const round of rounds) {
-      if (identityError !== null) this.failRound(round, (pending) => this.#context.reject(pending, identityError));
+      if (identityError !== null)
+        this.failRound(round, (pending) => this.#deps.rejections.reject(pending, identityError));
       else if (round.isInvalid) this.rejectNotLeader(round);
       // `slab` is the pooled buffer with the round's requests. Clearing it returns its memory.
       else if (this.#serveRound(round, isUnparked)) round.slab.clear();
@@ -182,8 +196,8 @@ export class ReadExecutor {
     if (status !== 0) {
       const message = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
       if (round.isInvalid)
-        this.#context.rejectNotLeader(pending); // the storage error is meaningless if the replica is gone
-      else this.#context.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
+        this.#deps.rejections.rejectNotLeader(pending); // the storage error is meaningless if the replica is gone
+      else this.#deps.rejections.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
       return;
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
@@ -192,7 +206,7 @@ export class ReadExecutor {
     else {
       // `onReply` then closes any RocksDB snapshot that the scan pinned.
       pending.onReply?.(frame, /* isDelivered */ false);
-      this.#context.rejectNotLeader(pending);
+      this.#deps.rejections.rejectNotLeader(pending);
     }
   }
 
@@ -203,13 +217,13 @@ export class ReadExecutor {
 
   /** Rejects the remaining requests of a round whose replica or leadership is gone. */
   rejectNotLeader(round: ReadRound): void {
-    this.failRound(round, (pending) => this.#context.rejectNotLeader(pending));
+    this.failRound(round, (pending) => this.#deps.rejections.rejectNotLeader(pending));
   }
 
   /** Fails the unserved requests of a round, and releases their tags. */
   failRound(round: ReadRound, failRequest: (pending: PendingRequest) => void): void {
     round.forEachUnserved((pending, tag) => {
-      this.#context.multiRaft.tags.release(tag);
+      this.#deps.tags.release(tag);
       failRequest(pending);
     });
     for (const { pending } of round.scans) failRequest(pending);
@@ -243,7 +257,7 @@ export class ReadExecutor {
   }
 
   #serveScans(): void {
-    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    const identityError = checkLocalReadsAllowed(this.#deps.cluster);
     for (const [sink, scans] of this.#scansBySink) {
       // The next completion resumes this loop.
       if (this.#scansInFlight >= (this.#asyncReads.length < ASYNC_READS_MAX ? ASYNC_SCANS_MAX : 1)) return;
@@ -253,8 +267,8 @@ export class ReadExecutor {
       if (scans.length > 0) this.#scansBySink.set(sink, scans);
       if (next === undefined) continue;
       const { round, scan } = next;
-      if (identityError !== null) this.#context.reject(scan.pending, identityError);
-      else if (round.isInvalid) this.#context.rejectNotLeader(scan.pending);
+      if (identityError !== null) this.#deps.rejections.reject(scan.pending, identityError);
+      else if (round.isInvalid) this.#deps.rejections.rejectNotLeader(scan.pending);
       else this.#startScan(scan, round);
     }
   }
@@ -295,7 +309,7 @@ export class ReadExecutor {
     const length = u32At(slab.bytes, round.nextOffset);
     const tag = u32At(slab.bytes, round.nextOffset + 4);
     const start = round.nextOffset + READ_PREFIX_BYTES;
-    if (pending.releaseIfAbandoned()) this.#context.multiRaft.tags.release(tag);
+    if (pending.releaseIfAbandoned()) this.#deps.tags.release(tag);
     else this.#park({ round, pending, body: slab.bytes.slice(start, start + length), tag, scan: null, isLarge });
     round.nextRead += 1;
     round.nextOffset += paddedReadBytes(length);
@@ -307,7 +321,7 @@ export class ReadExecutor {
    * buffer is too small. An empty result means that the read continues on a read thread.
    */
   #executeRun(round: ReadRound, end: number, isUnparked: boolean): void {
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, tags } = this.#deps;
     const { groupId: group } = round.replica;
     const { bytes } = round.slab;
     const buffer = this.#isRunSmallOnly
@@ -342,7 +356,7 @@ export class ReadExecutor {
         if (this.#isRunSmallOnly) this.#bodiesForRetry.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
       } else {
         // Releasing a tag returns the callback that was registered for it.
-        const complete = multiRaft.tags.release(u32At(output, offset + 4));
+        const complete = tags.release(u32At(output, offset + 4));
         complete?.(/* status */ 0, output, start, start + length);
       }
       offset += paddedReadBytes(length);
@@ -358,10 +372,10 @@ export class ReadExecutor {
       this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
       return;
     }
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, tags } = this.#deps;
     this.#asyncReads.push(pending);
     this.#scansInFlight += 1;
-    const tag = multiRaft.tags.register((status, bytes, start, end) => {
+    const tag = tags.register((status, bytes, start, end) => {
       this.#onAsyncDone(pending);
       this.#scansInFlight -= 1;
       const isSnapshotMissing = errorCodeFromWire(status) === 'ERAFT_SNAPSHOT_LOST';
@@ -380,9 +394,9 @@ export class ReadExecutor {
     // A read that is parked only to lower its priority is not charged to `#parkedBudget`. `moveToBudget` returns false
     // if that budget is full.
     if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
-      this.#context.multiRaft.tags.release(tag);
+      this.#deps.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
-      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
     this.#parked.add(parked);
@@ -395,7 +409,7 @@ export class ReadExecutor {
       const { replica, term } = originalRound;
       let round = rounds.find((other) => other.replica === replica && other.term === term);
       if (round === undefined) {
-        round = new ReadRound(replica, this.#context.multiRaft.bufferPool, term);
+        round = new ReadRound(replica, this.#deps.bufferPool, term);
         rounds.push(round);
       }
       if (scan !== null) round.scans.push(scan);

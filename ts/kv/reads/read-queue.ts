@@ -1,17 +1,21 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { Replica } from '../../multiraft/replica.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { BufferPool } from '../../multiraft/log/staging.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvContext } from '../context.js';
+import type { LogStore, StateMachine } from '../../storage/index.js';
 import type { KeyExpiry } from '../expiry.js';
 import { readKeyCoverage, scanKeyCoverage } from '../key-coverage.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { RequestBudget } from '../request-budget.js';
+import type { Rejections } from '../routing/rejections.js';
 import type { LoadMeter } from '../split/load-meter.js';
+import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
-import { RevisionWaits } from './revision-waits.js';
+import type { RevisionWaits } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
 /**
@@ -23,19 +27,17 @@ const ROUNDS_MAX = 64;
 /** The most request bytes of one round whose keys are compared with the unapplied writes. Further reads wait. */
 const COMPARED_READ_BYTES_MAX = 64 * 1024;
 
-/** The state that the read queues of all groups share. */
-export interface SharedReadState {
+interface ReadQueueDeps {
+  readonly cluster: ClusterView;
+  readonly bufferPool: BufferPool;
+  readonly log: LogStore;
+  readonly stateMachine: StateMachine;
+  readonly counters: Counters;
+  readonly rejections: Rejections;
   readonly executor: ReadExecutor;
-  /** The limit on the number and total size of the node's pending reads. */
   readonly readBudget: RequestBudget;
-  /**
-   * The limit on reads that wait because of their client: either for a minimum revision that the client requested, or
-   * for the client to consume earlier responses. It is separate from `readBudget`, so that these reads cannot crowd out
-   * others.
-   */
-  readonly parkedBudget: RequestBudget;
-  /** Registers a read queue to be processed in every turn until it is idle. */
-  readonly markActive: (reads: ReadQueue) => void;
+  /** The queues that the node processes in every turn, until they are idle. */
+  readonly activeReads: Set<ReadQueue>;
 }
 
 /**
@@ -53,9 +55,8 @@ export interface SharedReadState {
  * Tested:  test/kv/linearizable.test.ts
  */
 export class ReadQueue {
-  readonly #shared: SharedReadState;
-  readonly #context: KvContext;
-  readonly #replica: Replica;
+  readonly #deps: ReadQueueDeps;
+  readonly #replica: ReplicaHandle;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn
@@ -71,13 +72,18 @@ export class ReadQueue {
   /** Created when a read would have to wait for a range deletion. */
   #unappliedWrites: UnappliedWrites | undefined;
 
-  constructor(context: KvContext, replica: Replica, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
+  constructor(
+    deps: ReadQueueDeps,
+    replica: ReplicaHandle,
+    revisionWaits: RevisionWaits,
+    expiry: KeyExpiry,
+    meter: LoadMeter,
+  ) {
     this.#loadMeter = meter;
     this.#expiry = expiry;
-    this.#context = context;
+    this.#deps = deps;
     this.#replica = replica;
-    this.#shared = shared;
-    this.#revisionWaits = new RevisionWaits(context, replica, shared.parkedBudget);
+    this.#revisionWaits = revisionWaits;
   }
 
   /** True if no read is queued or waiting. */
@@ -94,8 +100,8 @@ export class ReadQueue {
   addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#loadMeter.onRead(body, keyCount);
-    this.#context.counters.reads++;
-    this.#context.counters.readKeys += keyCount;
+    this.#deps.counters.reads++;
+    this.#deps.counters.readKeys += keyCount;
     if (linearizable) this.#addToRound(this.#linearizableRound(), body, pending);
     else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
@@ -125,7 +131,7 @@ export class ReadQueue {
   ): void {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#loadMeter.onScan(body);
-    this.#context.counters.scans++;
+    this.#deps.counters.scans++;
     const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
     if (linearizable) this.#linearizableRound().scans.push(scan);
     else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
@@ -144,14 +150,14 @@ export class ReadQueue {
     const round = this.#openRound;
     if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#expiry.shouldDelayReads()) return;
     this.#openRound = null;
-    const { raft } = this.#replica;
+    const replica = this.#replica;
     const readId = this.#nextReadId++;
-    round.term = raft.term;
-    if (!raft.readIndex(readId)) {
-      this.#shared.executor.rejectNotLeader(round);
+    round.term = replica.term;
+    if (!replica.readIndex(readId)) {
+      this.#deps.executor.rejectNotLeader(round);
       return;
     }
-    this.#context.counters.readIndexRounds++;
+    this.#deps.counters.readIndexRounds++;
     this.#awaitingReadIndex.add(readId, round);
   }
 
@@ -165,7 +171,7 @@ export class ReadQueue {
 
   onReadAborted(readId: number): void {
     const round = this.#awaitingReadIndex.remove(readId);
-    if (round !== undefined) this.#shared.executor.rejectNotLeader(round);
+    if (round !== undefined) this.#deps.executor.rejectNotLeader(round);
     if (this.#openRound !== null) this.#replica.schedule();
   }
 
@@ -175,7 +181,7 @@ export class ReadQueue {
 
   /** Frees the keys of entries that have now been applied. */
   onApplied(): void {
-    if (this.#unappliedWrites?.appliedIndex !== this.#replica.applier.applied) this.#unappliedWrites = undefined;
+    if (this.#unappliedWrites?.appliedIndex !== this.#replica.appliedIndex) this.#unappliedWrites = undefined;
   }
 
   /** Drops the reads that timed out or lost their client while waiting for a revision. Called once per tick. */
@@ -189,20 +195,19 @@ export class ReadQueue {
    */
   serve(): boolean {
     const replica = this.#replica;
-    const { applier } = replica;
     this.#serveStale();
     // A round is invalid if the replica has stopped or lost its leadership. Pass it on at once, for the executor to
     // reject: a leader that stepped down because of a disk problem may never apply the round's index.
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
-      if (round.readIndex > applier.applied && !round.isInvalid) break;
+      if (round.readIndex > replica.appliedIndex && !round.isInvalid) break;
       this.#confirmed.shift();
-      this.#shared.executor.add(round);
+      this.#deps.executor.add(round);
     }
-    if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > applier.applied) this.#serveUnaffectedReads();
+    if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > replica.appliedIndex) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log. `lastRevision` is the highest revision in the log.
     if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
-    if (applier.hasNothingToSubmit) return false;
+    if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
     return true;
   }
@@ -222,13 +227,12 @@ export class ReadQueue {
    * Tested:  test/kv/reads-during-deletion.test.ts
    */
   #serveUnaffectedReads(): void {
-    const { applier, groupId, raft, logTime, isEstablishedLeader } = this.#replica;
-    const { applied } = applier;
+    const { appliedIndex: applied, groupId, commitIndex, logTime, isEstablishedLeader } = this.#replica;
     if (!isEstablishedLeader || this.#confirmed.at(-1)?.isExamined === true) return;
-    if (this.#context.stateMachine.nextExpiry(groupId) <= logTime.last) return;
-    this.#unappliedWrites ??= new UnappliedWrites(this.#context.log, groupId, applied);
+    if (this.#deps.stateMachine.nextExpiry(groupId) <= logTime.last) return;
+    this.#unappliedWrites ??= new UnappliedWrites(this.#deps.log, groupId, applied);
     const writes = this.#unappliedWrites;
-    if (!writes.extendTo(raft.commit)) return;
+    if (!writes.extendTo(commitIndex)) return;
     this.#confirmed = this.#confirmed
       .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, writes)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
@@ -248,7 +252,7 @@ export class ReadQueue {
       (isCompared && isUnaffected(body, writes) ? ready : waiting).addRead(body, tag, pending);
     });
     round.slab.clear();
-    if (ready.reads.length > 0) this.#shared.executor.add(ready);
+    if (ready.reads.length > 0) this.#deps.executor.add(ready);
     return waiting;
   }
 
@@ -257,7 +261,7 @@ export class ReadQueue {
     const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
     const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
     const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
-    for (const round of rounds) if (round !== null) this.#shared.executor.failRound(round, fail);
+    for (const round of rounds) if (round !== null) this.#deps.executor.failRound(round, fail);
     this.#revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
@@ -271,18 +275,18 @@ export class ReadQueue {
 
   /** Counts the request against `readBudget` and returns true, or rejects it and returns false. */
   #admit(pending: PendingRequest, bytes: number): boolean {
-    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    const error = checkLocalReadsAllowed(this.#deps.cluster);
     if (error !== null) {
-      this.#context.reject(pending, error);
+      this.#deps.rejections.reject(pending, error);
       return false;
     }
-    const { readBudget } = this.#shared;
+    const { readBudget } = this.#deps;
     if (readBudget.hasCapacityFor(pending, bytes)) {
       pending.charge(readBudget, bytes);
       return true;
     }
     const { frames } = readBudget;
-    this.#context.reject(
+    this.#deps.rejections.reject(
       pending,
       new EraftError('ERAFT_OVERLOADED', `too many pending reads on this node (${frames}). Retry later`),
     );
@@ -290,7 +294,7 @@ export class ReadQueue {
   }
 
   #addToRound(round: ReadRound, body: Uint8Array, pending: PendingRequest): void {
-    round.addRead(body, this.#shared.executor.registerCompletion(pending, round), pending);
+    round.addRead(body, this.#deps.executor.registerCompletion(pending, round), pending);
   }
 
   #serveStale(): void {
@@ -298,7 +302,7 @@ export class ReadQueue {
     const round = this.#openStaleRound;
     if (round === null || this.#expiry.isDowntimePending) return;
     this.#openStaleRound = null;
-    this.#shared.executor.add(round);
+    this.#deps.executor.add(round);
   }
 
   #linearizableRound(): ReadRound {
@@ -314,11 +318,11 @@ export class ReadQueue {
   #newRound(term = 0): ReadRound {
     // Term zero means that the round does not depend on leadership. `requestReadIndex` sets a linearizable round's
     // term.
-    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, term);
+    return new ReadRound(this.#replica, this.#deps.bufferPool, term);
   }
 
   #markActive(): void {
-    this.#shared.markActive(this);
+    this.#deps.activeReads.add(this);
     this.#replica.schedule();
   }
 }

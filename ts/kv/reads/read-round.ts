@@ -1,5 +1,5 @@
 import { type BufferPool, Slab } from '../../multiraft/log/staging.js';
-import type { Replica } from '../../multiraft/replica.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { PendingRequest } from '../pending-request.js';
 
@@ -22,7 +22,7 @@ export interface PendingScan {
  * reads, which are served from local state on any replica.
  */
 export class ReadRound {
-  readonly replica: Replica;
+  readonly replica: ReplicaHandle;
   /**
    * A pooled buffer with the point reads in the storage engine's format: a sequence of { length u32, tag u32, body,
    * padding to 8 bytes }. The body is one client request, an encoded `ReadBatch` of keys. The tag identifies the
@@ -42,7 +42,7 @@ export class ReadRound {
   /** The index of that read in `reads`. */
   nextRead = 0;
 
-  constructor(replica: Replica, buffers: BufferPool, term: number) {
+  constructor(replica: ReplicaHandle, buffers: BufferPool, term: number) {
     this.replica = replica;
     this.slab = new Slab(buffers);
     this.term = term;
@@ -50,8 +50,8 @@ export class ReadRound {
 
   /** True if the replica has stopped, or has lost the leadership on which the round relies. */
   get isInvalid(): boolean {
-    const { raft, isStopped } = this.replica;
-    return isStopped || (this.term !== 0 && (raft.role !== 'leader' || raft.term !== this.term));
+    const { role, term, isStopped } = this.replica;
+    return isStopped || (this.term !== 0 && (role !== 'leader' || term !== this.term));
   }
 
   addRead(body: Uint8Array, tag: number, pending: PendingRequest): void {

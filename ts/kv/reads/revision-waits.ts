@@ -1,14 +1,16 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { Replica } from '../../multiraft/replica.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { FRAME } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import type { GroupRange } from '../../storage/index.js';
-import type { KvContext } from '../context.js';
+import type { GroupRange, StateMachine } from '../../storage/index.js';
+import type { InternalClient } from '../internal-client.js';
 import type { CoversKeys } from '../key-coverage.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { RequestBudget } from '../request-budget.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
+import type { Rejections } from '../routing/rejections.js';
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
 interface RevisionWait {
@@ -23,6 +25,13 @@ interface RevisionWait {
   readonly resume: () => void;
 }
 
+interface RevisionWaitsDeps {
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly client: InternalClient;
+  readonly rejections: Rejections;
+}
+
 /**
  * The stale (non-linearizable) reads of one group that wait until the local replica has applied their `minRevision`.
  *
@@ -31,8 +40,8 @@ interface RevisionWait {
  * waits for a higher revision than that.
  */
 export class RevisionWaits {
-  readonly #context: KvContext;
-  readonly #replica: Replica;
+  readonly #deps: RevisionWaitsDeps;
+  readonly #replica: ReplicaHandle;
   /** Limits the number and total size of the waiting reads. */
   readonly #budget: RequestBudget;
   #waits: RevisionWait[] = [];
@@ -42,8 +51,8 @@ export class RevisionWaits {
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #lastRange: GroupRange | null = null; // the group's key range at the last `#checkWaits`
 
-  constructor(context: KvContext, replica: Replica, budget: RequestBudget) {
-    this.#context = context;
+  constructor(deps: RevisionWaitsDeps, replica: ReplicaHandle, budget: RequestBudget) {
+    this.#deps = deps;
     this.#replica = replica;
     this.#budget = budget;
   }
@@ -62,13 +71,13 @@ export class RevisionWaits {
    * read.
    */
   get appliedRevision(): number {
-    const { groupId, applier } = this.#replica;
-    return applier.applied === 0 ? -1 : this.#context.stateMachine.revision(groupId);
+    const { groupId, appliedIndex } = this.#replica;
+    return appliedIndex === 0 ? -1 : this.#deps.stateMachine.revision(groupId);
   }
 
   add(wait: RevisionWait): void {
     const { pending, minRevision, coversKeys, resume } = wait;
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, cluster } = this.#deps;
     const range = stateMachine.keyRange(this.#replica.groupId);
     if (range !== null && !coversKeys(range)) {
       resume(); // the keys have moved to another shard, so let the read fail now with the usual error
@@ -76,16 +85,16 @@ export class RevisionWaits {
     }
     if (!pending.moveToBudget(this.#budget)) {
       const message = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
-      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
     const missingDescription = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
-    pending.timeoutReason = `node ${multiRaft.membership.id} has ${missingDescription} yet`;
+    pending.timeoutReason = `node ${cluster.nodeId} has ${missingDescription} yet`;
     this.#waits.push(wait);
     this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
     // The meta group serves user keys only before the first split. No other shard exists then, so the revision cannot
     // come from one, and no probe is needed.
-    if (this.#replica === multiRaft.metaReplica) return;
+    if (this.#replica === cluster.metaReplica) return;
     this.#unprobed.push(wait);
     // Probe at once if the revision is beyond the end of the local log. Otherwise the next tick is soon enough.
     if (minRevision > this.#replica.lastRevision) this.#probeLeader();
@@ -116,7 +125,7 @@ export class RevisionWaits {
   #checkWaits(): void {
     const { appliedRevision } = this;
     this.#lowestAwaited = Number.POSITIVE_INFINITY;
-    const range = this.#context.stateMachine.keyRange(this.#replica.groupId);
+    const range = this.#deps.stateMachine.keyRange(this.#replica.groupId);
     // There may be many waits, so their keys are checked only after a split. A split either lowers the range's `end`,
     // or sets `system` because the group keeps only cluster metadata.
     const isRangeUnchanged =
@@ -146,22 +155,18 @@ export class RevisionWaits {
   // Tested:  test/scenarios/shards/revisions.test.ts
   #probeLeader(): void {
     if (this.#isProbing || this.#unprobed.length === 0) return;
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, cluster } = this.#deps;
     const range = stateMachine.keyRange(this.#replica.groupId);
     if (range === null) return;
     const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
-    const reply = (response: Uint8Array): void => {
-      // `FRAME.leader` only says who the leader is. The actual response follows.
-      if (response[0] === FRAME.leader) return;
-      this.#isProbing = false;
-      if (response[0] === FRAME.scanPage) this.#capMinRevisions(probed, decodeScanPage(frameBody(response)).revision);
-      else this.#unprobed = this.#unprobed.concat(probed); // retry on the next tick
-    };
+    const frame = revisionProbeFrame(this.#replica.groupId, range, LINEARIZABLE_PROBE, cluster.electionTimeoutMs);
     this.#isProbing = true;
-    this.#context.submit(
-      revisionProbeFrame(this.#replica.groupId, range, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs),
-      { alive: true, reply },
-    );
+    this.#deps.client.send(frame, FRAME.scanPage, (response) => {
+      this.#isProbing = false;
+      // After an error, the next tick probes again.
+      if (EraftError.is(response)) this.#unprobed = this.#unprobed.concat(probed);
+      else this.#capMinRevisions(probed, decodeScanPage(response).revision);
+    });
   }
 
   #capMinRevisions(probed: readonly RevisionWait[], leaderRevision: number): void {

@@ -1,9 +1,12 @@
+import type { Clock } from '../../base/clock.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
@@ -13,14 +16,13 @@ import { ReadSnapshotTracker } from './read-snapshots.js';
 const EMPTY_BYTES = new Uint8Array(0);
 const NEVER_WAIT = -1;
 
-export interface ScanHandlerDeps {
-  readonly context: KvContext;
-  /** The local shards, by group id. */
-  readonly shards: ReadonlyMap<number, Shard>;
+interface ScanHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly client: InternalClient;
   readonly forwarder: Forwarder;
-  readonly readSnapshotsMax: number;
-  /** A read snapshot that is not used for this long is closed. */
-  readonly readSnapshotIdleMs: number;
+  readonly dispatcher: LeaderDispatcher;
 }
 
 /**
@@ -31,25 +33,11 @@ export interface ScanHandlerDeps {
 export class ScanHandler {
   readonly readSnapshots: ReadSnapshotTracker;
   readonly #deps: ScanHandlerDeps;
-  readonly #leaderDispatcher: LeaderDispatcher;
-  readonly #notifyPeer: (frame: Uint8Array, node: number) => void;
 
-  /** @param notifyPeer - Sends a frame to a peer, and ignores the response. */
-  constructor(
-    deps: ScanHandlerDeps,
-    leaderDispatcher: LeaderDispatcher,
-    notifyPeer: (frame: Uint8Array, node: number) => void,
-  ) {
+  constructor(deps: ScanHandlerDeps, snapshotsMax: number, idleMs: number) {
     this.#deps = deps;
-    this.#leaderDispatcher = leaderDispatcher;
-    this.#notifyPeer = notifyPeer;
-    const { readSnapshotsMax, readSnapshotIdleMs, context } = deps;
-    this.readSnapshots = new ReadSnapshotTracker(
-      readSnapshotsMax,
-      readSnapshotIdleMs,
-      context.clock,
-      (snapshotId, group) => this.#closeSnapshot(snapshotId, group),
-    );
+    const close = (snapshotId: number, group: number): void => this.#closeSnapshot(snapshotId, group);
+    this.readSnapshots = new ReadSnapshotTracker(snapshotsMax, idleMs, deps.clock, close);
   }
 
   /**
@@ -61,15 +49,13 @@ export class ScanHandler {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
     // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
-    shard.transactions.retryIfBlocked(frame, pending);
+    shard.retryIfBlocked(frame, pending);
     // `snapshot` is `SNAPSHOT.none`, `SNAPSHOT.open` to request a new read snapshot, or the id of an existing one.
     const usesExistingSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
     if (linearizable && !usesExistingSnapshot) {
-      // Runs the callback if this node is the leader, and otherwise forwards the request to the leader.
-      this.#leaderDispatcher.dispatch(frame, pending, shard, () =>
-        shard.reads.addScan(body, /* linearizable */ true, /* minRevision */ 0, pending, /* onSnapshotMissing */ null),
-      );
+      if (this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica))
+        shard.reads.addScan(body, /* linearizable */ true, /* minRevision */ 0, pending, /* onSnapshotMissing */ null);
       return;
     }
     let forwardToLeader: (() => boolean) | null = null;
@@ -87,12 +73,12 @@ export class ScanHandler {
     );
   }
 
-  handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
+  handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest): void {
     const snapshotId = decodeCloseReadSnapshot(frameBody(frame));
     this.readSnapshots.forget(snapshotId);
     // A request that must not be forwarded closes the snapshot only on this node.
-    if (pending.isLeaderOnly) this.#deps.context.stateMachine.closeReadSnapshot(snapshotId);
-    else this.#closeSnapshot(snapshotId, shard.replica.groupId);
+    if (pending.isLeaderOnly) this.#deps.stateMachine.closeReadSnapshot(snapshotId);
+    else this.#closeSnapshot(snapshotId, pending.group);
     pending.reply(
       encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, /* deadlineMs */ 0, EMPTY_BYTES),
     );
@@ -102,18 +88,18 @@ export class ScanHandler {
    * Called if the scan's read snapshot is not on this node. The leader has the snapshot if the request for the first
    * page was forwarded to it. Returns false if this request could not be forwarded.
    */
-  #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica: { raft } }: Shard): boolean {
-    if (raft.role === 'leader' || raft.leader === 0) return false;
-    return this.#deps.forwarder.forward(frame, pending, nodeOf(raft.leader));
+  #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica }: Shard): boolean {
+    if (replica.role === 'leader' || replica.leader === 0) return false;
+    return this.#deps.forwarder.forward(frame, pending, nodeOf(replica.leader));
   }
 
   /** Closes a read snapshot locally, and also on the leader, which opened it if the first page was forwarded. */
   #closeSnapshot(snapshotId: number, group: number): void {
-    const { context, shards } = this.#deps;
-    context.stateMachine.closeReadSnapshot(snapshotId);
+    const { stateMachine, cluster, client } = this.#deps;
+    stateMachine.closeReadSnapshot(snapshotId);
     // If the group no longer has a local replica, the leader is unknown and is not notified.
-    const { role = 'leader', leader = 0 } = shards.get(group)?.replica.raft ?? {};
+    const { role = 'leader', leader = 0 } = cluster.find(group) ?? {};
     if (role !== 'leader' && leader !== 0)
-      this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0), nodeOf(leader));
+      client.notifyPeer(nodeOf(leader), encodeCloseReadSnapshot(snapshotId, group, /* requestId */ 0));
   }
 }

@@ -1,14 +1,19 @@
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
+import type { NodeLimits } from '../../multiraft/options.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { decodeError, encodeError } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
 import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvContext } from '../context.js';
+import type { Network } from '../../transport/network.js';
 import type { PendingRequest } from '../pending-request.js';
 import { RequestBudget } from '../request-budget.js';
+import type { Counters } from '../status/metrics.js';
+import type { Rejections } from './rejections.js';
 
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
@@ -28,6 +33,17 @@ interface ForwardedRequest {
   readonly nextHop: number;
 }
 
+export interface ForwarderDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly limits: NodeLimits;
+  readonly counters: Counters;
+  readonly rejections: Rejections;
+}
+
 /**
  * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
  * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
@@ -44,7 +60,7 @@ interface ForwardedRequest {
  * Tested:  test/kv/stale-response.test.ts
  */
 export class Forwarder {
-  readonly #context: KvContext;
+  readonly #deps: ForwarderDeps;
   readonly #inFlight = new NumberMap<ForwardedRequest>();
   readonly #requestBudget: RequestBudget;
   readonly #longPollBudget: RequestBudget;
@@ -52,12 +68,12 @@ export class Forwarder {
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
 
-  constructor(context: KvContext) {
-    this.#context = context;
-    this.#nextId = randomInitialId(context.random);
+  constructor(deps: ForwarderDeps) {
+    this.#deps = deps;
+    this.#nextId = randomInitialId(deps.random);
     // These budgets count no bytes, because the frame of a forwarded request is not kept here.
-    this.#requestBudget = new RequestBudget(context.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
-    this.#longPollBudget = new RequestBudget(Math.ceil(context.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
+    this.#requestBudget = new RequestBudget(deps.limits.forwardFramesMax, Number.POSITIVE_INFINITY);
+    this.#longPollBudget = new RequestBudget(Math.ceil(deps.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
   /** The number of forwarded requests that await a response, without the long polls of watches. */
@@ -73,16 +89,16 @@ export class Forwarder {
    *   which case the caller still owns the request.
    */
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
-    const { network, multiRaft, clock, counters } = this.#context;
+    const { network, cluster, clock, counters, turns } = this.#deps;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
     const isLongPoll = pending.isWatch && decodeChangeRequest(frameBody(frame), pending.group).longPoll;
     const budget = isLongPoll ? this.#longPollBudget : this.#requestBudget;
     if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
-      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
-    const nextHop = network.connected(target) || pending.isLeaderOnly ? target : multiRaft.links.relayTo(target);
+    const nextHop = network.connected(target) || pending.isLeaderOnly ? target : cluster.links.relayTo(target);
     if (nextHop === undefined || !network.connected(nextHop)) return false;
     const relayTo = nextHop === target ? undefined : target;
     const forwardId = this.#nextId;
@@ -97,7 +113,7 @@ export class Forwarder {
     pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;
-    multiRaft.requestNetworkFlush();
+    turns.requestNetworkFlush();
     return true;
   }
 
@@ -120,7 +136,7 @@ export class Forwarder {
       if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
       this.#inFlight.remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
-      this.#context.reject(
+      this.#deps.rejections.reject(
         pending,
         new EraftError(pending.mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', message),
       );
@@ -128,15 +144,15 @@ export class Forwarder {
   }
 
   tick(): void {
-    if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
+    if (this.#inFlight.size >= this.#deps.limits.forwardFramesMax / 2) this.#sweep();
   }
 
   /** Passes a cancellation on to `target`, which then responds to the watch. */
   #cancelWatch({ group, requestId }: PendingRequest, target: ReplicaId, forwardId: number): void {
     const frame = encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0));
     const head = encodeForward(PEER_FRAME.forwardRequest, { requestId: forwardId, deadlineMs: 0 }, frame);
-    this.#context.network.send(target, head, [frame]);
-    this.#context.multiRaft.requestNetworkFlush();
+    this.#deps.network.send(target, head, [frame]);
+    this.#deps.turns.requestNetworkFlush();
   }
 
   /**

@@ -1,10 +1,14 @@
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KvContext } from '../context.js';
 import type { PendingRequest } from '../pending-request.js';
+import type { LeaderTracker } from './leader-tracker.js';
+import type { Rejections } from './rejections.js';
+import type { Router } from './router.js';
 
 export interface HandshakeOptions {
   readonly nodeId: ReplicaId;
@@ -26,6 +30,14 @@ interface WaitingHello {
   readonly deadline: number;
 }
 
+interface HandshakeHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly rejections: Rejections;
+  readonly router: Router;
+  readonly leaders: LeaderTracker;
+}
+
 /**
  * Handles the client handshake: a Hello frame, to which the node responds with a Welcome frame.
  *
@@ -34,30 +46,20 @@ interface WaitingHello {
  */
 export class HandshakeHandler {
   readonly #options: HandshakeOptions;
-  readonly #context: KvContext;
-  readonly #onWelcome: (pending: PendingRequest, hello: Hello) => void;
-  readonly #notFormedReason: () => string;
+  readonly #deps: HandshakeHandlerDeps;
   #waitingHellos: WaitingHello[] = [];
   #formedCallbacks: (() => void)[] = [];
 
-  /** @param notFormedReason - Explains why the cluster has not formed, for timeout errors. */
-  constructor(
-    options: HandshakeOptions,
-    context: KvContext,
-    onWelcome: (pending: PendingRequest, hello: Hello) => void,
-    notFormedReason: () => string,
-  ) {
+  constructor(deps: HandshakeHandlerDeps, options: HandshakeOptions) {
+    this.#deps = deps;
     this.#options = options;
-    this.#context = context;
-    this.#onWelcome = onWelcome;
-    this.#notFormedReason = notFormedReason;
   }
 
   /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_VERSION, ERAFT_WRONG_CLUSTER */
   handle(body: Uint8Array, pending: PendingRequest): void {
-    const { clock, multiRaft } = this.#context;
+    const { clock, cluster } = this.#deps;
     const hello = decodeHello(body);
-    if (multiRaft.membership.clusterId === '')
+    if (cluster.membership.clusterId === '')
       this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
     else this.#sendWelcome(hello, pending);
   }
@@ -68,8 +70,8 @@ export class HandshakeHandler {
    * if the id is known or there was nothing to apply.
    */
   applyNowIfNotFormed(): boolean {
-    const { membership, metaReplica } = this.#context.multiRaft;
-    if (membership.clusterId !== '' || metaReplica.applier.hasNothingToSubmit) return false;
+    const { membership, metaReplica } = this.#deps.cluster;
+    if (membership.clusterId !== '' || !metaReplica.hasEntriesToApply) return false;
     metaReplica.applyNow();
     return true;
   }
@@ -85,8 +87,8 @@ export class HandshakeHandler {
    */
   sweep(): void {
     if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
-    const { clock, multiRaft } = this.#context;
-    const isFormed = multiRaft.membership.clusterId !== '';
+    const { clock, cluster } = this.#deps;
+    const isFormed = cluster.membership.clusterId !== '';
     if (isFormed) for (const callback of this.#formedCallbacks.splice(0)) callback();
     const now = clock.now();
     const hellos = this.#waitingHellos;
@@ -97,18 +99,20 @@ export class HandshakeHandler {
       if (isFormed) this.#sendWelcomeOrReject(hello, pending);
       else if (now < deadline) this.#waitingHellos.push(waiting);
       else
-        this.#context.reject(
+        this.#deps.rejections.reject(
           pending,
-          new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#notFormedReason()}`),
+          new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#deps.leaders.noLeaderReason}`),
         );
     }
   }
 
   #sendWelcome(hello: Hello, pending: PendingRequest): void {
-    const { clusterId } = this.#context.multiRaft.membership;
+    const { clusterId } = this.#deps.cluster.membership;
     validateHello(hello, clusterId);
     pending.reply(welcomeFrame(this.#options, clusterId, hello));
-    this.#onWelcome(pending, hello);
+    // A direct client routes its own requests. Any other client is sent the leader's address.
+    if ((hello.features & FEATURE.direct) === 0n) this.#deps.leaders.metaGroupHints.sendHintOnce(pending.requester);
+    else this.#deps.router.markDirect(pending.requester);
   }
 
   #sendWelcomeOrReject(hello: Hello, pending: PendingRequest): void {
@@ -116,7 +120,7 @@ export class HandshakeHandler {
       this.#sendWelcome(hello, pending);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#context.reject(pending, error);
+      this.#deps.rejections.reject(pending, error);
     }
   }
 }

@@ -1,14 +1,39 @@
-import type { Replica } from '../../multiraft/replica.js';
+import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { KvContext } from '../context.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { Network } from '../../transport/network.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Shard } from '../shard.js';
+import type { RequestBudget } from '../request-budget.js';
 import type { Forwarder } from './forwarder.js';
+import type { LeaderTracker } from './leader-tracker.js';
 import { PeerRequester } from './peer-requesters.js';
+import type { Rejections } from './rejections.js';
+import type { Router } from './router.js';
+
+/** What tells this node where a group's leader is: a local replica, or else the group's id in the shard map. */
+type Route = ReplicaHandle | number;
+
+interface QueuedRequest {
+  readonly frame: Uint8Array;
+  readonly pending: PendingRequest;
+}
+
+interface LeaderDispatcherDeps {
+  readonly cluster: ClusterView;
+  readonly network: Network;
+  readonly rejections: Rejections;
+  readonly router: Router;
+  readonly forwarder: Forwarder;
+  readonly leaders: LeaderTracker;
+  readonly leaderWaitBudget: RequestBudget;
+}
 
 /**
- * Brings a request to the leader of a group that has a local replica.
+ * Brings a request to the leader of its group. The request is forwarded, or waits in a FIFO queue until a leader is
+ * reachable, and is then routed again.
  *
  * SAFETY: requests that were forwarded to a replica that is no longer the leader.
  * Claim:   a request is never forwarded in a cycle.
@@ -18,56 +43,140 @@ import { PeerRequester } from './peer-requesters.js';
  * Tested:  test/kv/leadership-transfer.test.ts
  */
 export class LeaderDispatcher {
-  readonly #context: KvContext;
-  readonly #forwarder: Forwarder;
+  readonly #deps: LeaderDispatcherDeps;
+  /** No queue is empty. */
+  readonly #queues = new Map<Route, QueuedRequest[]>();
 
-  constructor(context: KvContext, forwarder: Forwarder) {
-    this.#context = context;
-    this.#forwarder = forwarder;
+  constructor(deps: LeaderDispatcherDeps) {
+    this.#deps = deps;
+  }
+
+  get queuedCount(): number {
+    return this.#deps.leaderWaitBudget.frames;
   }
 
   /**
-   * Calls `handleLocally` if this replica is the leader, and forwards the request if the leader is reachable.
-   * Otherwise, and during a leadership transfer, the request is queued. `isLeaderOnly` marks a request whose sender
-   * expects this node to be the leader, such as a forwarded one. It is rejected instead of forwarded, with the two
-   * exceptions in the class comment.
+   * Returns true if the caller must serve the request, because `replica` is the leader. Otherwise the request has been
+   * forwarded, queued or rejected.
    */
-  dispatch(
-    frame: Uint8Array,
-    pending: PendingRequest,
-    { replica, leaderWaitQueue, leaderHints }: Shard,
-    handleLocally: () => void,
-  ): void {
-    const { raft } = replica;
-    const isLeaderOnly = pending.isLeaderOnly;
-    const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
-    // Replica id 0 means none: `transferee` is 0 unless a leadership transfer is in progress, and `leader` is 0 if
-    // unknown.
-    if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
+  serveOrForward(frame: Uint8Array, pending: PendingRequest, replica: ReplicaHandle): boolean {
+    const isLeader = replica.role === 'leader';
     // A diverged leader serves nothing. The request waits for the follower that is about to take over.
-    else if (raft.role === 'leader' && replica.isDiverged) leaderWaitQueue.enqueue(frame, pending);
-    else if (raft.role === 'leader') handleLocally();
-    else if (isLeaderOnly && !this.#transferredToReachableSuccessor(replica) && !isFromNonMember(replica, pending))
-      this.#context.rejectNotLeader(pending);
-    else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
-      // Send the client the leader's address, so that it can avoid the extra hop.
-      if (!isLeaderOnly) leaderHints.sendHintOnce(pending.requester);
-    } else leaderWaitQueue.enqueue(frame, pending);
+    const isHandingOver = replica.transferee !== 0 || (isLeader && replica.isDiverged);
+    if (isHandingOver || this.#wouldOvertake(pending, replica)) this.enqueue(frame, pending, replica);
+    else if (isLeader) return true;
+    else this.forward(frame, pending, replica);
+    return false;
+  }
+
+  /** Forwards, queues or rejects a request that this node cannot serve. */
+  forward(frame: Uint8Array, pending: PendingRequest, route: Route = pending.group): void {
+    const { rejections } = this.#deps;
+    if (pending.isLeaderOnly && !this.#mayForwardAgain(pending, route)) rejections.rejectNotLeader(pending);
+    else if (pending.isWatch && typeof route === 'number') {
+      // Any replica can serve a watch, so its client should try another node rather than wait.
+      if (!this.#tryForward(frame, pending, route)) rejections.rejectNotLeader(pending);
+    } else if (this.#wouldOvertake(pending, route) || !this.#tryForward(frame, pending, route))
+      this.enqueue(frame, pending, route);
+  }
+
+  /** Queues a copy of `frame` for the next leader, or rejects the request if the budget is exhausted. */
+  enqueue(frame: Uint8Array, pending: PendingRequest, route: Route): void {
+    const { leaderWaitBudget, rejections } = this.#deps;
+    if (!leaderWaitBudget.hasCapacityFor(pending, frame.length)) {
+      const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
+      rejections.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
+      return;
+    }
+    pending.charge(leaderWaitBudget, frame.length);
+    const queue = this.#queues.get(route) ?? [];
+    queue.push({ frame: copySlice(frame, 0, frame.length), pending });
+    this.#queues.set(route, queue);
+  }
+
+  /** Routes the queued requests in order, if there is a leader now. If one is queued again, the rest stay behind it. */
+  release(route: Route): void {
+    const queue = this.#queues.get(route);
+    if (queue === undefined || !this.#hasDestination(route)) return;
+    this.#queues.delete(route);
+    for (const [i, { frame, pending }] of queue.entries()) {
+      if (pending.releaseIfAbandoned()) continue;
+      // The request could otherwise find the budget full when it is queued again.
+      pending.releaseBudget();
+      this.#deps.router.route(frame, pending);
+      const queuedAgain = this.#queues.get(route);
+      if (queuedAgain === undefined) continue;
+      this.#queues.set(route, queuedAgain.concat(queue.slice(i + 1)));
+      return;
+    }
+  }
+
+  /** Drops the requests that have timed out, lost their requester, or whose shard has split. Retries the others. */
+  tick(): void {
+    for (const route of [...this.#queues.keys()]) {
+      for (const { frame, pending } of this.#stillPending(route))
+        this.#deps.rejections.rejectIfStaleRoute(frame, pending);
+      const queue = this.#stillPending(route);
+      if (queue.length === 0) this.#queues.delete(route);
+      else this.#queues.set(route, queue);
+      this.release(route);
+    }
+  }
+
+  /** Fails the requests that are queued for `replica`. None is in doubt, because none has reached a leader. */
+  failQueued(replica: ReplicaHandle, makeError: (inDoubt: boolean) => EraftError): void {
+    for (const { pending } of this.#queues.get(replica) ?? []) pending.fail(makeError(/* inDoubt */ false));
+    this.#queues.delete(replica);
   }
 
   /**
-   * Returns whether this replica transferred its leadership in the previous term, and its successor is reachable. The
-   * successor is the current leader if one is known, and otherwise the target of that transfer.
+   * Returns whether a local replica hears from no leader, while this node can reach the group's leader through a relay.
+   * Raft messages are not relayed, so the replica falls behind, and requests are routed as if it did not exist.
    */
-  #transferredToReachableSuccessor({ raft }: Replica): boolean {
-    return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
+  isCutOffFromLeader(replica: ReplicaHandle): boolean {
+    if (replica.leader !== 0) return false;
+    const { cluster } = this.#deps;
+    return cluster.links.relayTo(cluster.shardMap.find(replica.groupId)?.leader ?? 0) !== undefined;
   }
-}
 
-/**
- * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
- */
-function isFromNonMember({ conf }: Replica, { requester }: PendingRequest): boolean {
-  // `sink.node` is the forwarding node. `replicaOnNode` returns 0 if the Raft configuration has no replica there.
-  return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
+  #stillPending(route: Route): QueuedRequest[] {
+    return this.#queues.get(route)?.filter(({ pending }) => !pending.releaseIfAbandoned()) ?? [];
+  }
+
+  #wouldOvertake(pending: PendingRequest, route: Route): boolean {
+    return this.#queues.size > 0 && !pending.isLeaderOnly && this.#queues.has(route);
+  }
+
+  /** Returns whether one of the two exceptions in the class comment applies. */
+  #mayForwardAgain({ requester }: PendingRequest, replica: Route): boolean {
+    if (typeof replica === 'number') return false;
+    const { lastTransferee, transferredLastTerm } = replica.status();
+    const successor = nodeOf(replica.leader || lastTransferee);
+    if (transferredLastTerm && this.#deps.network.connected(successor)) return true;
+    return requester instanceof PeerRequester && replicaOnNode(replica.conf, requester.sink.node) === 0;
+  }
+
+  /** Forwards the request, and tells its client where it went, so that the client can avoid the extra hop. */
+  #tryForward(frame: Uint8Array, pending: PendingRequest, route: Route): boolean {
+    const { forwarder, leaders } = this.#deps;
+    const target = this.#targetOf(route);
+    if (target === undefined || !forwarder.forward(frame, pending, target)) return false;
+    const hints = typeof route === 'number' ? leaders.hintsPointingTo(target, route) : leaders.hintsOf(route.groupId);
+    if (!pending.isLeaderOnly) hints?.sendHintOnce(pending.requester);
+    return true;
+  }
+
+  #hasDestination(route: Route): boolean {
+    if (typeof route === 'number') return this.#targetOf(route) !== undefined;
+    return route.transferee === 0 && (route.leader !== 0 || this.isCutOffFromLeader(route));
+  }
+
+  /** Returns the leader's node. If the shard map names no reachable leader, any connected node with a replica will do. */
+  #targetOf(route: Route): number | undefined {
+    if (typeof route !== 'number') return route.leader === 0 ? undefined : nodeOf(route.leader);
+    const { cluster, network } = this.#deps;
+    const { leader = 0, nodes = [] } = cluster.shardMap.find(route) ?? {};
+    if (leader !== 0 && cluster.links.relayTo(leader) !== undefined) return leader;
+    return [leader, ...nodes].find((node) => network.connected(node));
+  }
 }

@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -55,7 +54,7 @@ export class LeaderHints {
   update(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
     const previousId = this.#hint.id;
-    const isSame = isDeepStrictEqual(leader, this.#hint);
+    const isSame = id === previousId && leader.address === this.#hint.address && leader.removed === this.#hint.removed;
     if (isSame && endpoints === this.#endpoints) return false;
     // Keep the old object if it is equal, because listeners compare hints by identity.
     if (!isSame) this.#hint = leader;

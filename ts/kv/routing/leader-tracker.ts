@@ -1,15 +1,21 @@
 import { type Bytes, copyBytes, toLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { KvContext } from '../context.js';
-import type { LocalShards } from '../local-shards.js';
-import type { Shard } from '../shard.js';
-import { type LeaderHints, notLeaderError } from './leader-hints.js';
-import { explainNoLeader } from './no-leader.js';
+import type { Network } from '../../transport/network.js';
+import type { Counters } from '../status/metrics.js';
+import { LeaderHints, notLeaderError } from './leader-hints.js';
+import { explainNoLeader, explainNoRemoteLeader } from './no-leader.js';
 import { RemovedNodeRedirect } from './removed-redirect.js';
 
-interface LeaderTrackerOptions extends Pick<KvContext, 'multiRaft' | 'network' | 'clock' | 'counters'> {
-  readonly nodeId: number;
+interface LeaderTrackerDeps {
+  readonly cluster: ClusterView;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly counters: Counters;
 }
 
 /**
@@ -17,20 +23,55 @@ interface LeaderTrackerOptions extends Pick<KvContext, 'multiRaft' | 'network' |
  * address of a group's leader.
  */
 export class LeaderTracker {
-  readonly #options: LeaderTrackerOptions;
-  readonly #shards: LocalShards;
+  /** The leader hints of the meta group, which stores the cluster's metadata and to which all nodes belong. */
+  readonly metaGroupHints: LeaderHints;
+  readonly #deps: LeaderTrackerDeps;
+  /** The groups that have a replica on this node. */
+  readonly #local = new Map<number, { readonly replica: ReplicaHandle; readonly hints: LeaderHints }>();
+  /** The hints of the groups whose requests were forwarded by the shard map. */
+  readonly #remote = new Map<number, LeaderHints>();
   readonly #tickListeners = new Set<() => void>();
   readonly #redirectAfterRemoval = new RemovedNodeRedirect();
   #lastAddresses = '';
 
-  constructor(options: LeaderTrackerOptions, shards: LocalShards) {
-    this.#options = options;
-    this.#shards = shards;
+  constructor(deps: LeaderTrackerDeps) {
+    this.#deps = deps;
+    this.metaGroupHints = this.track(deps.cluster.metaReplica);
   }
 
-  /** The leader hints of the meta group, which stores the cluster's metadata and to which all nodes belong. */
-  get metaGroupHints(): LeaderHints {
-    return this.#shards.metaShard.leaderHints;
+  track(replica: ReplicaHandle): LeaderHints {
+    const hints = this.hintsOf(replica.groupId) ?? new LeaderHints(this.#deps.cluster.nodeId, replica.groupId);
+    this.#local.set(replica.groupId, { replica, hints });
+    return hints;
+  }
+
+  untrack(group: number): void {
+    this.#local.delete(group);
+  }
+
+  hintsOf(group: number): LeaderHints | undefined {
+    return this.#local.get(group)?.hints;
+  }
+
+  /**
+   * Returns the hints of a group without a usable local replica. `node` may be a follower if the leader is unreachable.
+   * The meta group has no such hints, because its hints also carry the cluster's endpoints.
+   */
+  hintsPointingTo(node: number, group: number): LeaderHints | undefined {
+    if (group === META_GROUP) return undefined;
+    const hints = this.#remote.get(group) ?? new LeaderHints(this.#deps.cluster.nodeId, group);
+    this.#remote.set(group, hints);
+    hints.update({ id: node, address: this.#addressOf(node) }, /* endpoints */ '');
+    return hints;
+  }
+
+  /** Explains why the group has no leader, for timeout errors. Returns undefined if it has one. */
+  explainNoLeader(group: number): string | undefined {
+    const { cluster, network } = this.#deps;
+    const replica = this.#local.get(group)?.replica;
+    return replica
+      ? explainNoLeader({ cluster, network }, replica)
+      : explainNoRemoteLeader({ cluster, network }, group);
   }
 
   /**
@@ -38,22 +79,22 @@ export class LeaderTracker {
    * group has no leader.
    */
   get canReachAnyLeader(): boolean {
-    const { shardMap, metaReplica } = this.#options.multiRaft;
+    const { shardMap, metaReplica } = this.#deps.cluster;
     const { id } = this.metaGroupHints.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
-    if (id === this.#options.nodeId || this.#options.network.connected(id)) return true;
+    if (id === this.#deps.cluster.nodeId || this.#deps.network.connected(id)) return true;
     // The shard map is this node's cache of every shard's key range and leader.
     return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.groupId);
   }
 
   /** Explains why the meta group has no leader, for timeout errors. A leader may have appeared since the timeout. */
   get noLeaderReason(): string {
-    return explainNoLeader(this.#options, this.#options.multiRaft.metaReplica) ?? 'a leader has just been elected';
+    return this.explainNoLeader(META_GROUP) ?? 'a leader has just been elected';
   }
 
   /** Returns whether the shard of `key` has no known leader. Always false while the store has only one shard. */
   isShardLeaderless(key: Bytes): boolean {
-    const { shardMap } = this.#options.multiRaft;
+    const { shardMap } = this.#deps.cluster;
     return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
   }
 
@@ -71,7 +112,7 @@ export class LeaderTracker {
     for (const listener of this.#tickListeners) listener();
     this.refreshAddresses();
     // A node that was removed from the cluster points clients to a different member from time to time.
-    if (this.#options.multiRaft.membershipState === 'removed') this.refreshHints(this.#shards.metaShard);
+    if (this.#deps.cluster.membershipState === 'removed') this.refreshHints(this.#deps.cluster.metaReplica);
   }
 
   /**
@@ -79,31 +120,31 @@ export class LeaderTracker {
    * map.
    */
   notLeaderError(group: number): EraftError {
-    const shard = this.#shards.byGroup.get(group);
-    if (shard !== undefined) return shard.leaderHints.notLeaderError();
-    const { leader: id = 0 } = this.#options.multiRaft.shardMap.find(group) ?? {};
-    return notLeaderError({ id, address: this.addressOf(id) }, this.#options.nodeId, group);
+    const hints = this.hintsOf(group);
+    if (hints !== undefined) return hints.notLeaderError();
+    const { leader: id = 0 } = this.#deps.cluster.shardMap.find(group) ?? {};
+    return notLeaderError({ id, address: this.#addressOf(id) }, this.#deps.cluster.nodeId, group);
   }
 
   /**
    * Recomputes the shard's leader hint and the list of client addresses. A node that has been removed from the cluster
    * knows no leader, so its hint names another member instead.
    */
-  refreshHints({ replica, leaderHints }: Shard): void {
-    const { membership, membershipState } = this.#options.multiRaft;
+  refreshHints(replica: ReplicaHandle): void {
+    const { membership, membershipState } = this.#deps.cluster;
     // The node to which this one last handed its leadership, or zero.
-    const transferee = nodeOf(replica.raft.lastTransferee);
-    const leader = nodeOf(replica.raft.leader);
-    const membersWithAddress = membership.ids.filter((member) => this.addressOf(member) !== '');
+    const transferee = nodeOf(replica.status().lastTransferee);
+    const leader = nodeOf(replica.leader);
+    const membersWithAddress = membership.ids.filter((member) => this.#addressOf(member) !== '');
     const shouldRedirect = leader === 0 && membershipState === 'removed';
-    const others = membersWithAddress.filter((member) => member !== this.#options.nodeId);
+    const others = membersWithAddress.filter((member) => member !== this.#deps.cluster.nodeId);
     const id = shouldRedirect
-      ? this.#redirectAfterRemoval.currentTarget(this.#options.clock.now(), others, transferee)
+      ? this.#redirectAfterRemoval.currentTarget(this.#deps.clock.now(), others, transferee)
       : leader;
-    const endpoints = membersWithAddress.map((member) => this.addressOf(member)).join(',');
-    const hint = { id, address: this.addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
+    const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
+    const hint = { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
     // `update` returns true if there is a new leader.
-    if (leaderHints.update(hint, endpoints)) this.#options.counters.leaderChanges++;
+    if (this.hintsOf(replica.groupId)?.update(hint, endpoints)) this.#deps.counters.leaderChanges++;
   }
 
   /**
@@ -111,14 +152,14 @@ export class LeaderTracker {
    * serving clients at any time.
    */
   refreshAddresses(): void {
-    const addresses = this.#options.multiRaft.membership.ids.map((member) => this.addressOf(member)).join();
+    const addresses = this.#deps.cluster.membership.ids.map((member) => this.#addressOf(member)).join();
     if (addresses === this.#lastAddresses) return;
     this.#lastAddresses = addresses;
-    for (const shard of this.#shards.byGroup.values()) this.refreshHints(shard);
+    for (const { replica } of this.#local.values()) this.refreshHints(replica);
   }
 
   /** Returns a node's client address, or an empty string if it is unknown. */
-  addressOf(id: number): string {
-    return this.#options.multiRaft.clientAddressOf(id);
+  #addressOf(id: number): string {
+    return this.#deps.cluster.clientAddressOf(id);
   }
 }

@@ -1,31 +1,28 @@
 import { isOutOfDescriptors } from '../../base/process-limits.js';
-import type { MultiRaft } from '../../multiraft/multi-raft.js';
-import type { Replica } from '../../multiraft/replica.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
 
-interface LocalNode {
-  readonly multiRaft: MultiRaft;
+export interface LocalNode {
+  readonly cluster: ClusterView;
   readonly network: Network;
-  readonly nodeId: ReplicaId;
 }
 
 /**
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
  * known.
  */
-export function explainNoLeader(
-  localNode: LocalNode,
-  { groupId: group, raft, isDiverged }: Pick<Replica, 'groupId' | 'raft' | 'isDiverged'>,
-): string | undefined {
-  const { multiRaft, network, nodeId } = localNode;
-  const { leader, conf } = raft;
-  if (isDiverged && raft.role === 'leader')
+export function explainNoLeader(localNode: LocalNode, replica: ReplicaHandle): string | undefined {
+  const { cluster, network } = localNode;
+  const { nodeId } = cluster;
+  const { groupId: group, leader, latestConf: conf, isDiverged } = replica;
+  if (isDiverged && replica.role === 'leader')
     return `shard ${group} is led by node ${nodeId}, whose data has diverged, and no other replica can take over yet. Start the unreachable nodes`;
   if (leader !== 0) return undefined;
   // `problem` is a warning for the operator, such as the reason why this node does not take part in Raft.
-  if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;
+  if (cluster.problem !== '') return `this node has no leader: ${cluster.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
   // `allVoters` includes the old voters of a joint configuration. `nodeOf` maps a replica id to its node's id.
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
@@ -34,12 +31,12 @@ export function explainNoLeader(
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
-    const isMetaGroup = group === multiRaft.metaReplica.groupId;
+    const isMetaGroup = group === cluster.metaGroupId;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
     // The meta group stores the cluster's metadata, and at first also all user keys. `system` is true once the user
     // keys have been split off into other shards.
     const recoveryCommand =
-      multiRaft.shardMap.find(group)?.system === true
+      cluster.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'
         : 'run eraft recover';
     const advice = isMetaGroup
@@ -48,11 +45,11 @@ export function explainNoLeader(
     return `${problem}: a quorum needs ${quorum} of ${length} nodes, but this node cannot reach ${unreachableList}. ${advice}`;
   }
   // An uninitialized node has never voted or acknowledged an entry.
-  if (multiRaft.membership.state === 'uninitialized' && unreachable.length > 0) {
+  if (cluster.membership.state === 'uninitialized' && unreachable.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }
   // Storage that waits for a file descriptor looks like a stalled disk.
-  if (unreachable.length === 0 && raft.health === 'stalled') {
+  if (unreachable.length === 0 && replica.status().health === 'stalled') {
     const cause = isOutOfDescriptors()
       ? 'its process has too many open files. Close some, or raise its ulimit -n'
       : 'its disk is not responding. Check the disk';
@@ -64,19 +61,19 @@ export function explainNoLeader(
 
 /** Like `explainNoLeader`, for a shard that has no local replica. Uses this node's cached map of all shards. */
 export function explainNoRemoteLeader(localNode: LocalNode, group: number): string | undefined {
-  const { leader = 0, nodes = [] } = localNode.multiRaft.shardMap.find(group) ?? {};
+  const { leader = 0, nodes = [] } = localNode.cluster.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
-  const unreachable = nodes.filter((id) => id !== localNode.nodeId && !localNode.network.connected(id));
+  const unreachable = nodes.filter((id) => id !== localNode.cluster.nodeId && !localNode.network.connected(id));
   unreachable.sort((a, b) => a - b);
   if (unreachable.length === 0) return `this node does not know the leader of shard ${group}`;
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
   return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
-function describeUnreachableNode(id: ReplicaId, { multiRaft }: LocalNode): string {
-  const { ms, wasConnected } = multiRaft.disconnectedFor(id);
+function describeUnreachableNode(id: ReplicaId, { cluster }: LocalNode): string {
+  const { ms, wasConnected } = cluster.disconnectedFor(id);
   const duration = wasConnected
     ? `unreachable for ${Math.round(ms / 1_000)} s`
     : 'never reached since this node started';
-  return `node ${id} (${multiRaft.peers.get(id)?.error?.reason ?? multiRaft.membership.addressOf(id)}; ${duration})`;
+  return `node ${id} (${cluster.peers.get(id)?.error?.reason ?? cluster.membership.addressOf(id)}; ${duration})`;
 }

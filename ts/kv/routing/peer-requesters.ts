@@ -2,9 +2,10 @@
 // sends the response back to that peer.
 import { MiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import type { TurnRequests } from '../../multiraft/cluster-view.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { KvContext } from '../context.js';
+import type { Network } from '../../transport/network.js';
 import type { Requester, ResponseSink } from '../requester.js';
 
 /**
@@ -13,22 +14,24 @@ import type { Requester, ResponseSink } from '../requester.js';
  */
 const UNSENT_BYTES_MAX = 4 * MiB;
 
+interface PeerRequestersDeps {
+  readonly turns: TurnRequests;
+  readonly network: Network;
+  /** Called when a large response has left the send queue, so that there may be room for another. */
+  readonly onCapacity: () => void;
+}
+
 export class PeerRequesters {
-  readonly #context: KvContext;
-  readonly #onCapacity: () => void;
+  readonly #deps: PeerRequestersDeps;
   readonly #sinks = new Map<number, PeerSink>();
 
-  /**
-   * @param onCapacity - Called when a large response has left the send queue, so that there may be room for another.
-   */
-  constructor(context: KvContext, onCapacity: () => void) {
-    this.#context = context;
-    this.#onCapacity = onCapacity;
+  constructor(deps: PeerRequestersDeps) {
+    this.#deps = deps;
   }
 
   /** @param forwardId - The id that `node` assigned to the forwarded request. */
   create(node: number, forwardId: number): Requester {
-    const sink = this.#sinks.get(node) ?? new PeerSink(this.#context, node, this.#onCapacity);
+    const sink = this.#sinks.get(node) ?? new PeerSink(this.#deps, node);
     this.#sinks.set(node, sink);
     return new PeerRequester(sink, forwardId);
   }
@@ -42,31 +45,29 @@ export class PeerRequesters {
 /** The destination of all responses to one forwarding peer. They share one connection, and so its backpressure. */
 class PeerSink implements ResponseSink {
   readonly node: number;
-  readonly #context: KvContext;
-  readonly #onCapacity: () => void;
+  readonly #deps: PeerRequestersDeps;
 
-  constructor(context: KvContext, node: number, onCapacity: () => void) {
-    this.#context = context;
+  constructor(deps: PeerRequestersDeps, node: number) {
+    this.#deps = deps;
     this.node = node;
-    this.#onCapacity = onCapacity;
   }
 
   get alive(): boolean {
-    return this.#context.network.connected(this.node);
+    return this.#deps.network.connected(this.node);
   }
 
   get sendCapacity(): SendCapacity {
-    return this.#context.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
+    return this.#deps.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
   }
 
   sendResponse(forwardId: number, frame: Uint8Array): void {
-    const { network, multiRaft } = this.#context;
+    const { network, turns } = this.#deps;
     const copy = copySlice(frame, 0, frame.length);
     // The header format is shared with requests. A response has no deadline.
     const head = encodeForward(PEER_FRAME.forwardReply, { requestId: forwardId, deadlineMs: 0 }, copy);
     // The last argument is a callback for when the frame has left the send queue.
-    network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#onCapacity : undefined);
-    multiRaft.requestNetworkFlush();
+    network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#deps.onCapacity : undefined);
+    turns.requestNetworkFlush();
   }
 }
 

@@ -1,7 +1,10 @@
 import { toLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB, UINT32_MAX } from '../../base/limits.js';
-import type { KvContext } from '../context.js';
+import type { TurnRequests } from '../../multiraft/cluster-view.js';
+import type { RequestTags } from '../../multiraft/request-tags.js';
+import type { StateMachine } from '../../storage/index.js';
 import type { LoadMeter } from './load-meter.js';
 import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
 
@@ -29,6 +32,13 @@ interface SizeIndicators {
   readonly written: number;
 }
 
+interface SizeSplitCheckDeps {
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+}
+
 /**
  * Measures one shard's size, and decides whether and where to split it.
  *
@@ -39,7 +49,7 @@ interface SizeIndicators {
  * Tested:  test/scenarios/shards/auto-split.test.ts
  */
 export class SizeSplitCheck {
-  readonly #context: KvContext;
+  readonly #deps: SizeSplitCheckDeps;
   readonly #group: number;
   /** Counts the bytes that are written to the shard. */
   readonly #meter: LoadMeter;
@@ -53,8 +63,8 @@ export class SizeSplitCheck {
   /** A new scan is due when the current `estimate` or `written` reaches the field of the same name here. */
   #rescanThreshold: SizeIndicators = { estimate: 0, written: 0 };
 
-  constructor(context: KvContext, group: number, meter: LoadMeter, sizeLimitBytes: number) {
-    this.#context = context;
+  constructor(deps: SizeSplitCheckDeps, group: number, meter: LoadMeter, sizeLimitBytes: number) {
+    this.#deps = deps;
     this.#group = group;
     this.#meter = meter;
     this.#sizeLimitBytes = sizeLimitBytes;
@@ -110,11 +120,11 @@ export class SizeSplitCheck {
    * last key and the exact size of that span, or null if no key is left.
    */
   #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
-    const { multiRaft, stateMachine, clock } = this.#context;
+    const { stateMachine, clock, tags, turns } = this.#deps;
     const startedAt = clock.now();
     return new Promise((resolve, reject) => {
       // The tag is a request id: the storage engine's asynchronous response is passed to this callback.
-      const tag = multiRaft.tags.register((status, buffer, start, end) => {
+      const tag = tags.register((status, buffer, start, end) => {
         if (status !== 0)
           return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
         // The response is the size as a u32, followed by the last key.
@@ -125,9 +135,9 @@ export class SizeSplitCheck {
       try {
         stateMachine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
         // Schedules an iteration of the node's processing loop.
-        multiRaft.requestTurn();
+        turns.requestTurn();
       } catch (error) {
-        multiRaft.tags.release(tag);
+        tags.release(tag);
         throw error;
       }
     });

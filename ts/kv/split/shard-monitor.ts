@@ -1,5 +1,8 @@
 import { toLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { NodeLimits } from '../../multiraft/options.js';
 import { FRAME } from '../../proto/frame.js';
 import { encodePlacementRequest } from '../../proto/placement.js';
 import {
@@ -9,11 +12,11 @@ import {
   type SplitLimits,
 } from '../../proto/splitting.js';
 import type { GroupRange } from '../../storage/index.js';
-import { submitAndGetBody } from '../admin/system-keys.js';
-import type { KvContext } from '../context.js';
+import type { InternalClient } from '../internal-client.js';
 import type { Shard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
-import { SizeSplitCheck } from './by-size.js';
+import type { SizeSplitCheck } from './by-size.js';
+import type { LoadMeter } from './load-meter.js';
 import type { SplitDecision } from './split-key.js';
 
 /**
@@ -22,12 +25,20 @@ import type { SplitDecision } from './split-key.js';
  */
 const RETRIES_PER_RESCAN = 100;
 
+interface ShardSplitMonitorDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly limits: NodeLimits;
+  readonly client: InternalClient;
+  readonly createSizeCheck: (group: number, meter: LoadMeter, limitBytes: number) => SizeSplitCheck;
+}
+
 /**
  * Tracks the size and load of one shard on its leader, and requests splits from the placement controller, which decides
  * on all splits and moves in the cluster. A monitor is valid for one term, one key range and one set of split limits.
  */
 export class ShardSplitMonitor {
-  readonly #context: KvContext;
+  readonly #deps: ShardSplitMonitorDeps;
   readonly #shard: Shard;
   /** The shard's key range. Keys are Latin-1 strings, and an empty `#end` is unbounded. */
   readonly #start: string;
@@ -44,31 +55,31 @@ export class ShardSplitMonitor {
   #lastSizeAttemptAt: number | null = null;
   #sizeRetryCount = 0;
 
-  constructor(context: KvContext, shard: Shard, { start, end }: GroupRange) {
+  constructor(deps: ShardSplitMonitorDeps, shard: Shard, { start, end }: GroupRange) {
     const { replica, meter } = shard;
-    this.#context = context;
+    this.#deps = deps;
     this.#shard = shard;
     this.#start = toLatin1(start);
     this.#end = toLatin1(end);
-    this.#term = replica.raft.term;
-    this.#limits = effectiveSplitLimits(context.multiRaft.membership.conf.splitLimits);
+    this.#term = replica.term;
+    this.#limits = effectiveSplitLimits(deps.cluster.membership.conf.splitLimits);
     const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
-    this.#loadCheck = new LoadSplitCheck(meter, containsKey, context.clock.now());
+    this.#loadCheck = new LoadSplitCheck(meter, containsKey, deps.clock.now());
     this.#sizeCheck =
-      this.#limits.size === null ? null : new SizeSplitCheck(context, replica.groupId, meter, this.#limits.size);
+      this.#limits.size === null ? null : deps.createSizeCheck(replica.groupId, meter, this.#limits.size);
   }
 
   get isValid(): boolean {
-    const { multiRaft } = this.#context;
-    const { isEstablishedLeader, isStopped, raft, groupId } = this.#shard.replica;
-    const { size, load } = effectiveSplitLimits(multiRaft.membership.conf.splitLimits);
-    const descriptor = multiRaft.shardMap.find(groupId);
+    const { cluster } = this.#deps;
+    const { isEstablishedLeader, isStopped, term, groupId } = this.#shard.replica;
+    const { size, load } = effectiveSplitLimits(cluster.membership.conf.splitLimits);
+    const descriptor = cluster.shardMap.find(groupId);
     // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
     // away.
     const isUnchanged =
       descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
     // An established leader has applied all entries of earlier terms.
-    return isUnchanged && isEstablishedLeader && !isStopped && raft.term === this.#term;
+    return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
 
   get blockedSplits(): Iterable<BlockedSplit> {
@@ -104,7 +115,7 @@ export class ShardSplitMonitor {
         ? ''
         : await this.#requestSplit(exceededLimit, /* no key: check only */ '');
     // Set before the scan, so that a failed scan also delays the retry.
-    this.#lastSizeAttemptAt = this.#context.clock.now();
+    this.#lastSizeAttemptAt = this.#deps.clock.now();
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
@@ -115,7 +126,7 @@ export class ShardSplitMonitor {
   /** The length of one load measurement, and the minimum time between attempts to split by size. */
   get #periodMs(): number {
     // A split by load takes `LOAD_PERIODS` measurements, which together last `splitAfterMs`.
-    return this.#context.limits.splitAfterMs / LOAD_PERIODS;
+    return this.#deps.limits.splitAfterMs / LOAD_PERIODS;
   }
 
   /**
@@ -143,11 +154,8 @@ export class ShardSplitMonitor {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
-      await submitAndGetBody(
-        this.#context.submit,
-        encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys }),
-        FRAME.configuration,
-      );
+      const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });
+      await this.#deps.client.request(frame, FRAME.configuration, () => undefined);
       return '';
     } catch (error) {
       if (!EraftError.is(error)) throw error;

@@ -5,10 +5,14 @@
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
 // - load-meter.ts: counts and samples operations.
 // - split-key.ts: chooses the split key.
+
+import type { Clock } from '../../base/clock.js';
+import type { Logger } from '../../base/logger.js';
+import type { NodeLimits } from '../../multiraft/options.js';
 import type { BlockedSplit } from '../../proto/splitting.js';
-import type { KvContext } from '../context.js';
+import type { GroupRange, StateMachine } from '../../storage/index.js';
 import type { Shard } from '../shard.js';
-import { ShardSplitMonitor } from './shard-monitor.js';
+import type { ShardSplitMonitor } from './shard-monitor.js';
 
 /**
  * How many times each shard is checked within `splitAfterMs`, which is how long a shard must be overloaded before it
@@ -18,9 +22,17 @@ const CHECKS_PER_SPLIT_DELAY = 30;
 const CHECKS_PER_TICK_MAX = 16;
 const BLOCKED_SPLITS_LISTED_MAX = 32;
 
+interface AutoSplitterDeps {
+  readonly stateMachine: StateMachine;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly createMonitor: (shard: Shard, range: GroupRange) => ShardSplitMonitor;
+}
+
 /** Checks the shards that this node leads, round-robin. */
 export class AutoSplitter {
-  readonly #context: KvContext;
+  readonly #deps: AutoSplitterDeps;
   readonly #shards: ReadonlyMap<number, Shard>;
   readonly #monitors = new WeakMap<Shard, ShardSplitMonitor>();
   /**
@@ -32,10 +44,10 @@ export class AutoSplitter {
   #uncheckedShards: Shard[] = [];
   #passStartedAt: number;
 
-  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
-    this.#context = context;
+  constructor(deps: AutoSplitterDeps, shards: ReadonlyMap<number, Shard>) {
+    this.#deps = deps;
     this.#shards = shards;
-    this.#passStartedAt = context.clock.now();
+    this.#passStartedAt = deps.clock.now();
   }
 
   /** The shards that exceed a limit but cannot be split, as shown in the node's status. The list is truncated. */
@@ -48,7 +60,7 @@ export class AutoSplitter {
 
   tick(now: number): void {
     if (this.#uncheckedShards.length === 0) {
-      if (now - this.#passStartedAt < this.#context.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
+      if (now - this.#passStartedAt < this.#deps.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
       this.#passStartedAt = now;
       // An established leader has applied the first entry of its term.
       this.#uncheckedShards = [...this.#shards.values()].filter(({ replica }) => replica.isEstablishedLeader);
@@ -57,12 +69,12 @@ export class AutoSplitter {
   }
 
   #checkShard(shard: Shard, now: number): void {
-    const range = this.#context.stateMachine.keyRange(shard.replica.groupId);
+    const range = this.#deps.stateMachine.keyRange(shard.replica.groupId);
     // A `system` range holds cluster metadata instead of client keys, and is never split.
     if (range === null || range.system) return;
     // A monitor is valid while this node leads the shard, and the term, key range and split limits are unchanged.
     const existing = this.#monitors.get(shard);
-    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, range);
+    const monitor = existing?.isValid ? existing : this.#deps.createMonitor(shard, range);
     this.#monitors.set(shard, monitor);
     if (!monitor.isValid) return;
     void this.#catchAndLog(monitor, monitor.checkLoad(now));
@@ -80,7 +92,7 @@ export class AutoSplitter {
 
   #catchAndLog(monitor: ShardSplitMonitor, work: Promise<void>): Promise<void> {
     return work.catch((error: unknown) => {
-      if (monitor.isValid) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
+      if (monitor.isValid) this.#deps.logger.warn('cannot measure a shard for automatic splitting', { error });
     });
   }
 }

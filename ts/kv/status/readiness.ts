@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.js';
-import type { MultiRaft } from '../../multiraft/multi-raft.js';
-import type { Replica } from '../../multiraft/replica.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { NodeRole } from './status.js';
@@ -23,7 +23,7 @@ const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
 };
 
 export interface ReadinessDeps {
-  readonly multiRaft: MultiRaft;
+  readonly cluster: ClusterView;
   readonly clock: Clock;
   readonly role: () => NodeRole;
   /** Returns false while access control would turn users away because their accounts are not available. */
@@ -48,7 +48,7 @@ interface CatchUp {
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
-  readonly #catchUps = new WeakMap<Replica, CatchUp>();
+  readonly #catchUps = new WeakMap<ReplicaHandle, CatchUp>();
   /** A group whose replica has yet to catch up. Once undefined, it stays so. */
   #laggingGroup: number | undefined = META_GROUP;
 
@@ -58,10 +58,10 @@ export class Readiness {
 
   /** Returns the reason why this node cannot serve its users, or undefined if it can. */
   check(): string | undefined {
-    const { multiRaft, role, canServeUsers } = this.#deps;
+    const { cluster, role, canServeUsers } = this.#deps;
     const roleProblem = ROLE_PROBLEMS[role()];
     if (roleProblem !== undefined) return roleProblem;
-    if (multiRaft.isStopped) return 'this node is closed';
+    if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
     this.tick();
@@ -72,11 +72,11 @@ export class Readiness {
 
   tick(): void {
     if (this.#laggingGroup === undefined) return;
-    const { multiRaft } = this.#deps;
+    const { cluster } = this.#deps;
     const reachesShardLeader = this.#reachesShardLeader();
     // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.
-    const lagging = multiRaft.replicas.filter((replica) => {
-      if (replica.applier.applied === 0) return replica === multiRaft.metaReplica;
+    const lagging = cluster.replicas.filter((replica) => {
+      if (replica.appliedIndex === 0) return replica === cluster.metaReplica;
       const catchUp = this.#catchUps.get(replica) ?? {};
       this.#catchUps.set(replica, catchUp);
       catchUp.isDone ||= this.#advance(replica, catchUp, reachesShardLeader);
@@ -86,35 +86,33 @@ export class Readiness {
   }
 
   /** Updates `catchUp`, and returns true if the node need no longer wait for the replica. */
-  #advance(replica: Replica, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
-    const { multiRaft, clock } = this.#deps;
-    const { raft, applier } = replica;
+  #advance(replica: ReplicaHandle, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
+    const { cluster, clock } = this.#deps;
     const now = clock.now();
-    catchUp.leaderlessSince = raft.leader === 0 && reachesShardLeader ? (catchUp.leaderlessSince ?? now) : undefined;
+    catchUp.leaderlessSince = replica.leader === 0 && reachesShardLeader ? (catchUp.leaderlessSince ?? now) : undefined;
     // A replica without a leader cannot catch up, and must not keep the other shards from being served.
-    if (raft.leader === 0)
-      return now - (catchUp.leaderlessSince ?? now) > LEADER_WAIT_TIMEOUTS * multiRaft.electionTimeoutMs;
-    if (raft.role === 'leader') return replica.isEstablishedLeader;
+    if (replica.leader === 0)
+      return now - (catchUp.leaderlessSince ?? now) > LEADER_WAIT_TIMEOUTS * cluster.electionTimeoutMs;
+    if (replica.role === 'leader') return replica.isEstablishedLeader;
     // If a round took too long, the leader may have committed much more since.
     if (catchUp.round === undefined || now - catchUp.round.startedAt > ROUND_MS_MAX)
-      catchUp.round = { index: raft.leaderCommit, startedAt: now };
-    return applier.applied >= catchUp.round.index;
+      catchUp.round = { index: replica.status().leaderCommit, startedAt: now };
+    return replica.appliedIndex >= catchUp.round.index;
   }
 
   /** A full disk does not count: writes wait on it too, but all disks may be full at once, and reads continue. */
   #isDiskStalled(): boolean {
-    const { multiRaft, clock } = this.#deps;
-    const now = clock.now();
-    const isStalled = ({ pendingWrites }: Replica) => pendingWrites.pendingMs(now) > DISK_STALL_MS_MAX;
-    return !multiRaft.progress.diskFull && multiRaft.replicas.some(isStalled);
+    const { cluster } = this.#deps;
+    const isStalled = (replica: ReplicaHandle) => replica.status().pendingWriteMs > DISK_STALL_MS_MAX;
+    return !cluster.progress.diskFull && cluster.replicas.some(isStalled);
   }
 
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
   #reachesShardLeader(): boolean {
-    const { shardMap, metaReplica, links } = this.#deps.multiRaft;
+    const { shardMap, metaReplica, links } = this.#deps.cluster;
     // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
-    if (isUnsplit && links.canReach(nodeOf(metaReplica.raft.leader))) return true;
+    if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;
     return shardMap.shards.some(({ leader }) => links.canReach(leader));
   }
 }

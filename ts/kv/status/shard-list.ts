@@ -1,6 +1,6 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import type { MultiRaft } from '../../multiraft/multi-raft.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
@@ -56,24 +56,24 @@ const APPLY_LAG_MAX = 100;
  * Counts the shards that this node holds, leads, and is behind in. The meta group (group 1) counts as a held shard only
  * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
  */
-export function countLocalShards(multiRaft: MultiRaft, stateMachine: StateMachine): LocalShardCounts {
-  const metaGroup = multiRaft.metaReplica.groupId;
-  const held = multiRaft.replicas.filter(
-    ({ groupId, applier }) =>
+export function countLocalShards(cluster: ClusterView, stateMachine: StateMachine): LocalShardCounts {
+  const metaGroup = cluster.metaGroupId;
+  const held = cluster.replicas.filter(
+    ({ groupId, appliedIndex }) =>
       // A replica that has applied nothing has not yet received its shard's data.
-      applier.applied > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
+      appliedIndex > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
   );
-  const behind = multiRaft.replicas.filter(({ groupId, raft, applier }) => {
+  const behind = cluster.replicas.filter((replica) => {
     return (
-      raft.leader === 0 ||
-      raft.installing ||
-      raft.leaderCommit - applier.applied > APPLY_LAG_MAX ||
-      (groupId !== metaGroup && applier.applied === 0)
+      replica.leader === 0 ||
+      replica.isInstallingSnapshot ||
+      replica.status().leaderCommit - replica.appliedIndex > APPLY_LAG_MAX ||
+      (replica.groupId !== metaGroup && replica.appliedIndex === 0)
     );
   });
   return {
     shardReplicas: held.length,
-    shardsLed: held.filter(({ raft }) => raft.role === 'leader').length,
+    shardsLed: held.filter((replica) => replica.role === 'leader').length,
     shardsBehind: behind.length,
   };
 }

@@ -1,13 +1,19 @@
+import type { Clock } from '../../base/clock.js';
 import { highestLevel } from '../../base/feature-level.js';
-import { decodeStatusReply } from '../../proto/connection-frames.js';
-import { encodeFrame, FRAME, frameBody } from '../../proto/frame.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { SnapshotInfo } from '../../multiraft/snapshot/files.js';
+import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
+import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
+import type { StateMachine } from '../../storage/index.js';
 import { mergeTlsStatus } from '../../tls/status.js';
+import type { TlsContext } from '../../tls/tls.js';
+import type { Network } from '../../transport/network.js';
 import type { PeerError } from '../../transport/peer-error.js';
-import type { Requester } from '../requester.js';
-import type { KvServiceOptions } from '../service.js';
+import type { InternalClient } from '../internal-client.js';
+import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
 import {
   type ClusterStatus,
@@ -16,16 +22,25 @@ import {
   type PeerStatus,
   unreachableNodeStatus,
 } from './status.js';
+import type { VitalSigns } from './vital-signs.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
 
-type ShardProblemsProvider = () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
-
-/**
- * Sends a request to a peer, and passes the response to `requester`. `deadlineMs` is a duration from now. Returns false
- * if the peer is unreachable.
- */
-export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number) => boolean;
+interface StatusCollectorDeps {
+  readonly nodeId: number;
+  readonly version: string;
+  readonly cluster: ClusterView;
+  readonly stateMachine: StateMachine;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly client: InternalClient;
+  readonly certificates: ReadonlySet<TlsContext>;
+  readonly vitals: VitalSigns | undefined;
+  readonly hasAuth: boolean;
+  readonly latestSnapshot: () => SnapshotInfo | null;
+  readonly consistencyStatus: () => NonNullable<ClusterStatus['consistency']>;
+  readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
+}
 
 /**
  * Builds this node's status, and collects the status of its peers. The Raft fields of a status describe the meta group,
@@ -34,17 +49,21 @@ export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId
 export class StatusCollector {
   /** Returns additional status fields, which the server supplies. */
   extraFields: () => object = () => ({});
-  readonly #options: KvServiceOptions;
-  readonly #sendToPeer: SendToPeer;
-  readonly #shardProblems: ShardProblemsProvider;
+  readonly #deps: StatusCollectorDeps;
   #failed = false;
   #isStorageClosed = false;
   #collectionInFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
 
-  constructor(options: KvServiceOptions, shardProblems: ShardProblemsProvider, sendToPeer: SendToPeer) {
-    this.#shardProblems = shardProblems;
-    this.#options = options;
-    this.#sendToPeer = sendToPeer;
+  constructor(deps: StatusCollectorDeps) {
+    this.#deps = deps;
+  }
+
+  /** A peer or a direct client gets only this node's status. Other clients get the status of all nodes. */
+  handle(pending: PendingRequest): void {
+    const respond = (status: unknown): void =>
+      pending.reply(encodeStatusReply(JSON.stringify(status), pending.group, pending.requestId));
+    if (pending.isLeaderOnly) respond(this.detailedStatus());
+    else void this.clusterStatus(pending.peerTimeoutMs(this.#deps.clock.now())).then(respond);
   }
 
   /** Called when the node has stopped after a fatal error. */
@@ -58,53 +77,53 @@ export class StatusCollector {
   }
 
   get role(): NodeRole {
-    const { multiRaft } = this.#options;
+    const { cluster } = this.#deps;
     if (this.#failed) return 'failed';
-    const { membershipState } = multiRaft;
+    const { membershipState } = cluster;
     // A node that does not take part in Raft reports why, for example 'removed'.
     if (membershipState !== 'member') return membershipState;
-    return multiRaft.metaReplica.raft.role;
+    return cluster.metaReplica.role;
   }
 
   localStatus(): NodeStatus {
-    const { multiRaft, stateMachine, nodeId, version } = this.#options;
-    const { raft, applier } = multiRaft.metaReplica;
-    const { logBytes, storeBytes, diskFull } = multiRaft.progress;
-    const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
-    const { statusNote } = multiRaft;
-    const labels = multiRaft.labelsOf(nodeId);
+    const { cluster, stateMachine, nodeId, version } = this.#deps;
+    const replica = cluster.metaReplica;
+    const { logBytes, storeBytes, diskFull } = cluster.progress;
+    const snapshot = this.#isStorageClosed ? null : this.#deps.latestSnapshot();
+    const { statusNote } = cluster;
+    const labels = cluster.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
       id: nodeId,
-      address: multiRaft.clientAddressOf(nodeId),
+      address: cluster.clientAddressOf(nodeId),
       reachable: true,
       role: this.role,
-      peerAddress: multiRaft.membership.addressOf(nodeId),
-      term: raft.term,
-      leader: raft.leader,
-      commitIndex: raft.commit,
-      appliedIndex: applier.applied,
-      lastIndex: raft.lastIndex,
-      firstIndex: raft.firstIndex,
-      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.metaReplica.groupId),
+      peerAddress: cluster.membership.addressOf(nodeId),
+      term: replica.term,
+      leader: replica.leader,
+      commitIndex: replica.commitIndex,
+      appliedIndex: replica.appliedIndex,
+      lastIndex: replica.lastIndex,
+      firstIndex: replica.status().firstIndex,
+      revision: this.#isStorageClosed ? 0 : stateMachine.revision(cluster.metaGroupId),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: multiRaft.replicas.some((replica) => replica.raft.installing),
+      installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
       diskFull,
       ...(this.#isStorageClosed
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
-        : countLocalShards(multiRaft, stateMachine)),
-      directoryId: multiRaft.membership.directoryId,
+        : countLocalShards(cluster, stateMachine)),
+      directoryId: cluster.membership.directoryId,
       version,
       // A feature level is a version of the replicated behaviour, like etcd's cluster version.
-      featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
+      featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
       ...problem,
-      ...mergeTlsStatus(this.#options.certificates),
-      ...(this.#options.users.auth && { auth: true }),
+      ...mergeTlsStatus(this.#deps.certificates),
+      ...(this.#deps.hasAuth && { auth: true }),
       ...this.extraFields(),
       peers: this.#peerStatuses(),
     };
@@ -115,8 +134,8 @@ export class StatusCollector {
    * that cannot be split, and the cross-shard transactions that are stuck.
    */
   detailedStatus(): NodeStatus {
-    const vitals = this.#isStorageClosed ? undefined : this.#options.vitals?.read();
-    const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#shardProblems();
+    const vitals = this.#isStorageClosed ? undefined : this.#deps.vitals?.read();
+    const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#deps.shardProblems();
     return {
       ...this.localStatus(),
       ...(blockedSplits.length > 0 && { blockedSplits }),
@@ -130,7 +149,7 @@ export class StatusCollector {
    * deadline is later than the new caller's.
    */
   clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
-    const deadline = this.#options.clock.now() + timeoutMs;
+    const deadline = this.#deps.clock.now() + timeoutMs;
     if (this.#collectionInFlight === null || this.#collectionInFlight.deadline > deadline) {
       const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
       this.#collectionInFlight = collection;
@@ -143,20 +162,20 @@ export class StatusCollector {
 
   /** Returns the status of every node, sorted by node id. */
   async nodeStatuses(timeoutMs: number): Promise<NodeStatus[]> {
-    const { multiRaft, nodeId } = this.#options;
-    const others = multiRaft.membership.ids.filter((id) => id !== nodeId);
+    const { cluster, nodeId } = this.#deps;
+    const others = cluster.membership.ids.filter((id) => id !== nodeId);
     const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));
     return [this.detailedStatus(), ...replies].sort((a, b) => a.id - b.id);
   }
 
   async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
-    const { multiRaft, nodeId } = this.#options;
+    const { cluster, nodeId } = this.#deps;
     const nodes = await this.nodeStatuses(timeoutMs);
-    const { leader } = multiRaft.metaReplica.raft;
-    const { clusterId, conf } = multiRaft.membership;
+    const { leader } = cluster.metaReplica;
+    const { clusterId, conf } = cluster.membership;
     // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
-    const isSplit = multiRaft.shardMap.find(multiRaft.metaReplica.groupId)?.system === true;
-    const shards = isSplit ? listShards(multiRaft.shardMap) : {};
+    const isSplit = cluster.shardMap.find(cluster.metaGroupId)?.system === true;
+    const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
     return {
       clusterId,
@@ -167,24 +186,24 @@ export class StatusCollector {
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
-      consistency: multiRaft.consistencyChecker.status,
+      consistency: this.#deps.consistencyStatus(),
     };
   }
 
   #peerStatuses(): PeerStatus[] {
-    const { multiRaft, nodeId, network } = this.#options;
-    const progress = new Map(multiRaft.metaReplica.raft.progress().map((entry) => [entry.id, entry]));
-    return multiRaft.membership.ids
+    const { cluster, nodeId, network } = this.#deps;
+    const progress = new Map(cluster.metaReplica.followerProgress().map((entry) => [entry.id, entry]));
+    return cluster.membership.ids
       .filter((id) => id !== nodeId)
       .map((id) => {
-        const peerError = multiRaft.peers.get(id)?.error ?? null;
+        const peerError = cluster.peers.get(id)?.error ?? null;
         const peerProgress = progress.get(id);
-        const slowRoundTripMs = multiRaft.links.slowRoundTripMs(id);
+        const slowRoundTripMs = cluster.links.slowRoundTripMs(id);
         return {
           id,
-          address: multiRaft.membership.addressOf(id),
+          address: cluster.membership.addressOf(id),
           connected: network.connected(id),
-          directoryId: multiRaft.membership.directoryIdOf(id) ?? null,
+          directoryId: cluster.membership.directoryIdOf(id) ?? null,
           ...(slowRoundTripMs === undefined ? {} : { slowRoundTripMs }),
           ...(peerError === null ? {} : peerErrorFields(peerError)),
           ...(peerProgress === undefined
@@ -205,7 +224,7 @@ export class StatusCollector {
    * skew, so network delay causes no false alarm.
    */
   async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
-    const { vitals } = this.#options;
+    const { vitals } = this.#deps;
     // The local `vitals.timeMs` is a getter that reads the wall clock on each access.
     const sentAtMs = vitals?.timeMs ?? 0;
     const status = await this.#fetchStatus(id, timeoutMs);
@@ -215,39 +234,19 @@ export class StatusCollector {
   }
 
   #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
-    const { multiRaft, network } = this.#options;
-    const unreachableStatus = unreachableNodeStatus(
-      id,
-      multiRaft.clientAddressOf(id),
-      multiRaft.membership.addressOf(id),
-    );
-    return new Promise((resolve) => {
-      const reply = (frame: Uint8Array): void =>
-        resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
-      // The status shows what this node reaches directly, so the request must not go through a relay.
-      const isSent =
-        network.connected(id) &&
-        this.#sendToPeer(
-          // The zeros are placeholders: `#sendToPeer` sends its own request id and `timeoutMs`.
-          encodeFrame(FRAME.status, multiRaft.metaReplica.groupId, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES),
-          { alive: true, reply },
-          id,
-          timeoutMs,
-        );
-      if (!isSent) resolve(unreachableStatus);
-    });
+    const { cluster, network } = this.#deps;
+    const unreachableStatus = unreachableNodeStatus(id, cluster.clientAddressOf(id), cluster.membership.addressOf(id));
+    // The status shows what this node reaches directly, so the request must not go through a relay.
+    if (!network.connected(id)) return Promise.resolve(unreachableStatus);
+    const frame = encodeFrame(FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES);
+    const decode = (body: Uint8Array): NodeStatus => JSON.parse(decodeStatusReply(body)) ?? unreachableStatus;
+    return this.#deps.client
+      .requestFromPeer(id, frame, FRAME.statusReply, decode, timeoutMs)
+      .catch(() => unreachableStatus);
   }
 }
 
 /** Reports a network error as `unreachable`, and a handshake that either node rejected as `refused`. */
 function peerErrorFields({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
   return source === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
-}
-
-function decodeNodeStatus(frame: Uint8Array, fallback: NodeStatus): NodeStatus {
-  try {
-    return (JSON.parse(decodeStatusReply(frameBody(frame))) as NodeStatus | null) ?? fallback;
-  } catch {
-    return fallback;
-  }
 }

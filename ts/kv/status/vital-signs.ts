@@ -1,10 +1,12 @@
 // Measures the health data that `eraft doctor` and the web console evaluate. There is no timer: measurements are taken
 // only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
+import type { Clock } from '../../base/clock.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { FollowerLag, Vitals } from '../../proto/vitals.js';
 import type { Storage } from '../../storage/index.js';
-import type { KvContext } from '../context.js';
+import type { Counters } from './metrics.js';
 
 const SAMPLE_INTERVAL_MS = 60_000;
 /** The window over which fsync latency and elections are reported. */
@@ -23,7 +25,10 @@ interface CounterSample {
   readonly syncMicros: number;
 }
 
-interface VitalSignsDeps extends Pick<KvContext, 'multiRaft' | 'clock' | 'counters'> {
+interface VitalSignsDeps {
+  readonly cluster: ClusterView;
+  readonly clock: Clock;
+  readonly counters: Counters;
   readonly storage: Storage;
   readonly dir: string;
 }
@@ -48,9 +53,9 @@ export class VitalSigns {
 
   /** Returns the current measurements. The storage engine must be open. */
   read(): Vitals {
-    const { multiRaft, clock, counters, storage } = this.#deps;
+    const { cluster, clock, counters, storage } = this.#deps;
     const { syncCount, syncMicros } = storage.stats();
-    const sample = { at: clock.now(), term: multiRaft.metaReplica.raft.term, syncCount, syncMicros };
+    const sample = { at: clock.now(), term: cluster.metaReplica.term, syncCount, syncMicros };
     const oldestSample = this.#recordSample(sample);
     const baseline =
       syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
@@ -68,12 +73,12 @@ export class VitalSigns {
       syncMs: Math.round((syncMicros - baseline.syncMicros) / Math.max(1, syncs)) / 1000,
       syncs,
       // How long the current fsync has been running, or zero if there is none.
-      syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
+      syncPendingMs: Math.round(cluster.progress.syncPendingMicros / 1000),
       // Each election in the meta group raises its term.
       elections: sample.term - oldestSample.term,
       // True while a Raft snapshot is being received. `statusNote` describes its progress, unless the node has a
       // `problem` to report instead.
-      receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
+      receiving: cluster.problem === '' && cluster.statusNote !== '',
       lags: this.#followerLags(),
       ...this.resourceUsage(),
     };
@@ -96,12 +101,17 @@ export class VitalSigns {
 
   #followerLags(): FollowerLag[] {
     const lags: FollowerLag[] = [];
-    for (const { groupId: shard, raft } of this.#deps.multiRaft.replicas) {
-      for (const { id, match, state } of raft.progress()) {
+    for (const replica of this.#deps.cluster.replicas) {
+      for (const { id, match, state } of replica.followerProgress()) {
         const needsSnapshot = state === 'snapshot';
         // A match index of zero means that the follower has not responded yet, so its lag is unknown.
-        if (needsSnapshot || (match > 0 && match < raft.commit))
-          lags.push({ shard, node: nodeOf(id), entries: raft.commit - match, snapshot: needsSnapshot });
+        if (needsSnapshot || (match > 0 && match < replica.commitIndex))
+          lags.push({
+            shard: replica.groupId,
+            node: nodeOf(id),
+            entries: replica.commitIndex - match,
+            snapshot: needsSnapshot,
+          });
       }
     }
     return lags

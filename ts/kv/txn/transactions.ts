@@ -14,7 +14,7 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
-import { DECIDE_FLAG_WOUND, decodeBatchKind } from '../../proto/txn.js';
+import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { RequestBudget } from '../request-budget.js';
@@ -86,17 +86,11 @@ export class Transactions {
   }
 
   /**
-   * Handles any write frame on the leader. `frame` is valid only during the call.
+   * Handles a cross-shard batch or a step on the leader. `frame` is valid only during the call.
    *
    * @throws EraftError ERAFT_BAD_REQUEST
    */
-  handleWrite(frame: Uint8Array, pending: PendingRequest): void {
-    const kind = decodeBatchKind(frameBody(frame));
-    if (kind === 'singleShard') {
-      this.retryIfBlocked(frame, pending);
-      this.#deps.writes.propose(frame, pending);
-      return;
-    }
+  handleWrite(kind: 'crossShard' | 'txnStep', frame: Uint8Array, pending: PendingRequest): void {
     this.#lastActiveAt = this.#deps.clock.now();
     this.#scheduleSweep();
     if (kind === 'txnStep') this.#handleStep(frame, pending);
@@ -122,13 +116,14 @@ export class Transactions {
     else rejectLockConflict(pending);
   }
 
-  /**
-   * Call before serving a request. Registers the request, so that it waits and is retried if it hits a lock. Does
-   * nothing in a shard without recent transactions.
-   */
+  /** True while the shard has locks or other cross-shard work, and for a short time afterwards. */
+  get isActive(): boolean {
+    return this.#sweepTimer !== null;
+  }
+
+  /** Registers a request, so that it waits and is retried if it hits a lock. Requires `isActive`. */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    // The sweep timer runs exactly while transactions are recent.
-    if (this.#sweepTimer !== null) this.#blockedRequests.retryIfBlocked(frame, pending);
+    this.#blockedRequests.retryIfBlocked(frame, pending);
   }
 
   /**

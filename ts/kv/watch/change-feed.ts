@@ -1,18 +1,24 @@
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import { isUnhealthy } from '../../multiraft/disk-health.js';
-import type { Replica } from '../../multiraft/replica.js';
+import type { BufferPool } from '../../multiraft/log/staging.js';
+import type { NodeLimits } from '../../multiraft/options.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { RequestTags } from '../../multiraft/request-tags.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
 import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { KvContext } from '../context.js';
+import type { StateMachine } from '../../storage/index.js';
+import type { Network } from '../../transport/network.js';
+import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
 import type { RequestBudget } from '../request-budget.js';
-import { DISCARD_RESPONSE } from '../requester.js';
+import type { Rejections } from '../routing/rejections.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
 /**
@@ -51,6 +57,19 @@ const ALL_CHANGES_REQUEST = {
   pageBytes: 128 * KiB,
 };
 
+interface ChangeFeedDeps {
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+  readonly bufferPool: BufferPool;
+  readonly stateMachine: StateMachine;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly limits: NodeLimits;
+  readonly client: InternalClient;
+  readonly rejections: Rejections;
+}
+
 /**
  * Serves watches from one group's change log, as far as the local replica has applied it. The change log is the store's
  * history of recent changes, and a position is a byte offset in it. A watch is a long poll: each request receives one
@@ -60,8 +79,8 @@ const ALL_CHANGES_REQUEST = {
  * watcher that matches, the read executor then reads a page of changes and sends it.
  */
 export class ChangeFeed {
-  readonly #context: KvContext;
-  readonly #replica: Replica;
+  readonly #deps: ChangeFeedDeps;
+  readonly #replica: ReplicaHandle;
   readonly #readExecutor: ReadExecutor;
   readonly #budget: RequestBudget;
   readonly #watchers = new WatcherSet();
@@ -79,8 +98,8 @@ export class ChangeFeed {
   #lastApplyPosition = 0;
 
   /** @param budget - The node-wide limit on the number and total size of watch requests. */
-  constructor(context: KvContext, replica: Replica, readExecutor: ReadExecutor, budget: RequestBudget) {
-    this.#context = context;
+  constructor(deps: ChangeFeedDeps, replica: ReplicaHandle, readExecutor: ReadExecutor, budget: RequestBudget) {
+    this.#deps = deps;
     this.#replica = replica;
     this.#readExecutor = readExecutor;
     this.#budget = budget;
@@ -88,8 +107,8 @@ export class ChangeFeed {
 
   /** True if this replica is a follower whose disk is full or stalled, so that it cannot apply its leader's entries. */
   get isStalled(): boolean {
-    const { health, role, leader } = this.#replica.raft;
-    return isUnhealthy(health) && role !== 'leader' && leader !== 0;
+    const { role, leader } = this.#replica;
+    return isUnhealthy(this.#replica.status().health) && role !== 'leader' && leader !== 0;
   }
 
   /**
@@ -98,7 +117,7 @@ export class ChangeFeed {
    * @throws EraftError if the request is rejected.
    */
   handle(request: ChangeRequest, pending: PendingRequest): void {
-    const localReadError = checkLocalReadsAllowed(this.#context.multiRaft);
+    const localReadError = checkLocalReadsAllowed(this.#deps.cluster);
     if (localReadError !== null) throw localReadError;
     const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
     if (!this.#budget.hasCapacityFor(pending, bytes))
@@ -131,17 +150,17 @@ export class ChangeFeed {
   }
 
   #servePage(request: ChangeRequest, pending: PendingRequest): void {
-    const { multiRaft } = this.#context;
+    const { turns, bufferPool } = this.#deps;
     // A round is a batch of reads for the executor, which treats a page of changes like a page of a range scan. Term
     // zero means that the round does not depend on leadership.
-    const round = new ReadRound(this.#replica, multiRaft.bufferPool, /* term */ 0);
+    const round = new ReadRound(this.#replica, bufferPool, /* term */ 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
     this.#readExecutor.add(round);
-    multiRaft.requestTurn();
+    turns.requestTurn();
   }
 
   #renewRetention(): void {
-    const { clock, stateMachine } = this.#context;
+    const { clock, stateMachine } = this.#deps;
     if (clock.now() - this.#retentionRenewedAt < RETENTION_RENEW_MS) return;
     this.#retentionRenewedAt = clock.now();
     const { groupId } = this.#replica;
@@ -149,16 +168,15 @@ export class ChangeFeed {
     // The group with the `system` range holds only cluster metadata, which cannot be watched.
     if (range === null || range.system) return;
     // The command's key can be any key of this shard.
-    this.#context.submit(
+    this.#deps.client.notify(
       encodeSingleCommand(groupId, COMMAND.retainChanges, range.start.length > 0 ? range.start : SMALLEST_KEY),
-      DISCARD_RESPONSE,
     );
   }
 
   /** Asks the replica to apply its committed entries now. A cooldown keeps the RocksDB writes large under load. */
   #requestApply(): void {
-    if (this.#applyCooldown !== null || this.#replica.applier.hasNothingToSubmit) return;
-    const { clock, limits } = this.#context;
+    if (this.#applyCooldown !== null || !this.#replica.hasEntriesToApply) return;
+    const { clock, limits } = this.#deps;
     const cooldownMs = Math.min(
       1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_COOLDOWN_BYTES_PER_MS,
       limits.applyIdleMs,
@@ -175,16 +193,15 @@ export class ChangeFeed {
   /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
   #scanChanges(): void {
     if (this.#isScanning || this.#replica.isStopped) return;
-    const { groupId: group, applier } = this.#replica;
-    const { applied } = applier;
+    const { groupId: group, appliedIndex: applied } = this.#replica;
     const position = this.#nextScanPosition(applied !== this.#scannedAppliedIndex);
     if (position === Number.POSITIVE_INFINITY) return;
-    const { stateMachine, multiRaft } = this.#context;
+    const { stateMachine, tags } = this.#deps;
     this.#isScanning = true;
     this.#scanCount += 1;
     // `tag` identifies this callback to the storage engine. A non-zero status is an error code, and `body` is then the
     // error message.
-    const tag = multiRaft.tags.register((status, bytes, start, end) => {
+    const tag = tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onScannedPage(body, applied);
       else
@@ -228,7 +245,7 @@ export class ChangeFeed {
 
   #scheduleSweep(): void {
     if (this.#watchers.isEmpty) return;
-    this.#sweepTimer ??= this.#context.clock.after(SWEEP_MS, () => {
+    this.#sweepTimer ??= this.#deps.clock.after(SWEEP_MS, () => {
       this.#sweepTimer = null;
       this.#redirectIfIsolated();
       this.#sweep();
@@ -241,13 +258,13 @@ export class ChangeFeed {
    * stalled. Otherwise they would wrongly conclude that nothing has changed.
    */
   #redirectIfIsolated(): void {
-    const { role, leader } = this.#replica.raft;
+    const { role, leader } = this.#replica;
     // Check the connection too: in a one-way partition, a follower knows its leader but cannot acknowledge, and so gets
     // no new entries.
-    const hasLeader = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
+    const hasLeader = role === 'leader' || (leader !== 0 && this.#deps.network.connected(nodeOf(leader)));
     // A missing leader counts only on the second check in a row, so that a short election does not disturb watchers.
     const isIsolated = this.isStalled || !(hasLeader || this.#hadLeaderAtLastCheck);
-    if (isIsolated) for (const { pending } of this.#watchers.all) this.#context.rejectNotLeader(pending);
+    if (isIsolated) for (const { pending } of this.#watchers.all) this.#deps.rejections.rejectNotLeader(pending);
     this.#hadLeaderAtLastCheck = hasLeader;
   }
 
@@ -256,7 +273,7 @@ export class ChangeFeed {
    * removes them. Also removes abandoned watchers, whose request has timed out or whose client has disconnected.
    */
   #sweep(): void {
-    const nearDeadline = this.#context.clock.now() + 2 * SWEEP_MS;
+    const nearDeadline = this.#deps.clock.now() + 2 * SWEEP_MS;
     this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
       // A cohort is the set of watchers at one position. `cohort.position` is how far the scans have advanced this
@@ -281,7 +298,7 @@ export class ChangeFeed {
   #fail(watchers: readonly Watcher[], error: EraftError): void {
     for (const watcher of watchers) {
       this.#watchers.delete(watcher);
-      this.#context.reject(watcher.pending, error);
+      this.#deps.rejections.reject(watcher.pending, error);
     }
   }
 }

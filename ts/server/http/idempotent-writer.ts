@@ -15,9 +15,9 @@
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
-import { NumberMap } from '../../base/number-map.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { operationCommand } from '../../client/options.js';
+import { responseTo } from '../../kv/internal-client.js';
 import type { Requester } from '../../kv/requester.js';
 import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
 import {
@@ -33,8 +33,7 @@ import {
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
-import { decodeError } from '../../proto/connection-frames.js';
-import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../../proto/frame.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import {
@@ -104,24 +103,10 @@ interface ServiceRequest<T> {
   decode(body: Uint8Array): T;
 }
 
-interface PendingRequest {
-  readonly responseKind: number;
-  /** Decodes the response and resolves the request. Throws if the response is malformed. */
-  resolve(body: Uint8Array): void;
-  reject(error: EraftError): void;
-}
-
-export class IdempotentWriter implements Requester {
-  /**
-   * Required by `Requester`, the interface through which the key-value service sends its responses. Always true,
-   * because this requester is in-process and cannot disconnect.
-   */
-  readonly alive = true;
+export class IdempotentWriter {
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
   readonly #clock: Clock;
-  readonly #pending = new NumberMap<PendingRequest>();
-  #lastRequestId = 0;
   /** The most recently fetched shard map. */
   #shardMap: ShardMap = INITIAL_SHARD_MAP;
 
@@ -286,33 +271,15 @@ export class IdempotentWriter implements Requester {
     }
   }
 
-  /** Called by the key-value service with the response to a frame that `#send` submitted. */
-  reply(frame: Uint8Array): void {
-    const { kind, request } = readFrameHeader(frame);
-    const pending = this.#pending.remove(request);
-    if (pending === undefined) return;
-    try {
-      if (kind === pending.responseKind) pending.resolve(frameBody(copySlice(frame, 0, frame.length)));
-      else if (kind === FRAME.error) pending.reject(decodeError(frameBody(frame)));
-      else pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `unexpected response frame of kind ${kind}`));
-    } catch (error) {
-      pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', 'received a malformed response', { cause: error }));
-    }
-  }
-
   #sendWrite(frame: Buffer, group: number, timeoutMs: number): Promise<ResultReader> {
     const decode = (body: Uint8Array): ResultReader => new ResultReader(body);
     return this.#send({ frame, kind: FRAME.write, responseKind: FRAME.writeReply, group, timeoutMs, decode });
   }
 
   #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      do this.#lastRequestId = (this.#lastRequestId % UINT32_MAX) + 1;
-      while (this.#pending.has(this.#lastRequestId));
-      this.#pending.add(this.#lastRequestId, { responseKind, resolve: (body) => resolve(decode(body)), reject });
-      stampRequest(frame, kind, this.#lastRequestId, timeoutMs, group);
-      this.#service.handle(frame, this);
-    });
+    stampRequest(frame, kind, /* requestId */ 0, timeoutMs, group);
+    const send = (requester: Requester): void => this.#service.handle(frame, requester);
+    return responseTo(send, responseKind, (body) => decode(copySlice(body, 0, body.length)));
   }
 }
 

@@ -1,0 +1,162 @@
+import { EraftError } from '../base/errors.js';
+import type { ClusterView } from '../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../multiraft/replica-handle.js';
+import { decodeChangeRequest } from '../proto/change-frames.js';
+import {
+  type ConsistencyReply,
+  type ConsistencyRequest,
+  decodeConsistencyRequest,
+  encodeConsistencyReply,
+} from '../proto/consistency.js';
+import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.js';
+import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
+import { decodeReadSummary } from '../proto/read-batch.js';
+import { decodeScanRequest } from '../proto/scan-frames.js';
+import { decodeBatchKind } from '../proto/txn.js';
+import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
+import type { PendingRequest } from './pending-request.js';
+import type { ScanHandler } from './reads/scan-handler.js';
+import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
+import type { Shard } from './shard.js';
+
+interface ShardRequestsDeps {
+  readonly cluster: ClusterView;
+  readonly dispatcher: LeaderDispatcher;
+  readonly shards: ReadonlyMap<number, Shard>;
+  readonly scans: ScanHandler;
+  readonly crossShardSnapshots: CrossShardSnapshotHandler;
+  readonly pollConsistency: (group: number, request: ConsistencyRequest) => ConsistencyReply;
+}
+
+/**
+ * Handles the requests that are addressed to one shard. Each method decides whether the local replica serves the
+ * request, or whether it goes to the leader. All of them are `FrameHandler`s (routing/router.ts).
+ */
+export class ShardRequests {
+  readonly #deps: ShardRequestsDeps;
+
+  constructor(deps: ShardRequestsDeps) {
+    this.#deps = deps;
+  }
+
+  /**
+   * The path of a write on the server:
+   *
+   * 1. Find the shard's leader. On any other node, the request is forwarded or waits.
+   * 2. Leave a batch that spans shards, or a step of one, to the two-phase commit.
+   * 3. Validate the batch, and add it to this turn's log entry (`WritePipeline.propose`).
+   * 4. `MultiRaft` appends that entry (`WritePipeline.onProposed`), replicates, commits and executes it.
+   * 5. Respond with the batch's result (`WritePipeline.onResults`).
+   */
+  write(frame: Uint8Array, pending: PendingRequest): void {
+    const shard = this.#leaderOrForward(frame, pending);
+    if (shard === undefined) return;
+    const kind = decodeBatchKind(frameBody(frame));
+    if (kind === 'singleShard') {
+      shard.retryIfBlocked(frame, pending);
+      shard.writes.propose(frame, pending);
+    } else shard.transactions.handleWrite(kind, frame, pending);
+  }
+
+  read(frame: Uint8Array, pending: PendingRequest): void {
+    const { crossShardSnapshots, dispatcher } = this.#deps;
+    if (crossShardSnapshots.tryHandleRead(frame, pending)) return;
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard === undefined) return;
+    const body = frameBody(frame);
+    const summary = decodeReadSummary(body);
+    shard.retryIfBlocked(frame, pending);
+    if (summary.isFromCrossShardSnapshot) {
+      const message = 'the cross-shard snapshot is no longer open on this node. Retry the read';
+      throw new EraftError('ERAFT_SNAPSHOT_LOST', message);
+    }
+    if (!summary.linearizable || dispatcher.serveOrForward(frame, pending, shard.replica))
+      shard.reads.addRead(body, summary, pending);
+  }
+
+  scan(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard !== undefined) this.#deps.scans.handle(frame, pending, shard);
+  }
+
+  closeReadSnapshot(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#localOrForward(frame, pending) !== undefined) this.#deps.scans.handleCloseSnapshot(frame, pending);
+  }
+
+  /**
+   * Any replica can serve a watch, but a follower with a full or stalled disk passes it to the leader. The cluster id
+   * is checked first, because a watch that resumes from another cluster may name a group that does not exist.
+   */
+  watch(frame: Uint8Array, pending: PendingRequest): void {
+    const { cluster, dispatcher } = this.#deps;
+    const request = decodeChangeRequest(frameBody(frame), pending.group);
+    const clusterId = cluster.membership.clusterId;
+    if (clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    if (request.cluster !== '' && request.cluster !== clusterId) {
+      const message = 'the cursor belongs to another cluster, or predates a restore. Start a new watch';
+      throw new EraftError('ERAFT_HISTORY_LOST', message);
+    }
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard === undefined) return;
+    const { changeFeed, replica } = shard;
+    if (!changeFeed.isStalled || dispatcher.serveOrForward(frame, pending, replica))
+      changeFeed.handle(request, pending);
+  }
+
+  /**
+   * A `probe`, which checks that a shard is ready to take part in a snapshot, goes to the shard's leader. The other
+   * request types are never forwarded: all but `open` and `close` are reserved for nodes, and forwarding would make a
+   * client's request appear to come from a node.
+   */
+  crossShardSnapshot(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodeCrossShardSnapshotRequest(frameBody(frame));
+    if (request.type !== 'probe' || this.#leaderOrForward(frame, pending) !== undefined)
+      this.#deps.crossShardSnapshots.handle(request, pending);
+  }
+
+  /** Starts or polls a consistency check, or the rebuild of a replica. */
+  consistency(frame: Uint8Array, pending: PendingRequest): void {
+    const shard = this.#leaderOrForward(frame, pending);
+    if (shard === undefined) return;
+    const reply = this.#deps.pollConsistency(pending.group, decodeConsistencyRequest(frameBody(frame)));
+    pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
+  }
+
+  /** Returns the shard if this node leads it. Otherwise the dispatcher takes the request. */
+  #leaderOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#localOrForward(frame, pending);
+    return shard && this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica) ? shard : undefined;
+  }
+
+  /** Returns the shard if its local data may be read. Otherwise the dispatcher takes the request. */
+  #readableOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#localOrForward(frame, pending);
+    if (shard === undefined || !shard.replica.isDiverged) return shard;
+    // The dispatcher never lets a diverged replica serve.
+    this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica);
+    return undefined;
+  }
+
+  /** Returns the shard if it has a usable replica on this node. Otherwise the dispatcher takes the request. */
+  #localOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#deps.shards.get(pending.group);
+    if (shard !== undefined && this.#isUsable(shard.replica, frame)) return shard;
+    this.#deps.dispatcher.forward(frame, pending);
+    return undefined;
+  }
+
+  /**
+   * Returns false for a replica that is still waiting for its initial data, or that its leader cannot reach. Stale
+   * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
+   */
+  #isUsable(replica: ReplicaHandle, frame: Uint8Array): boolean {
+    const isCutOff = this.#deps.dispatcher.isCutOffFromLeader(replica);
+    return replica.groupId === META_GROUP ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.appliedIndex > 0;
+  }
+}
+
+function isStaleRead(frame: Uint8Array): boolean {
+  if (frame[0] === FRAME.read) return !decodeReadSummary(frameBody(frame)).linearizable;
+  return frame[0] === FRAME.scan && !decodeScanRequest(frameBody(frame)).linearizable;
+}
