@@ -23,6 +23,25 @@ const assertGolden = goldenFile(import.meta.url);
 
 afterEach(closeAll);
 
+/** Unmasks a payload that is preceded by its four-byte masking key. */
+function unmask(keyAndPayload: Buffer): Buffer {
+  return Buffer.from(keyAndPayload.subarray(4).map((byte, i) => byte ^ (keyAndPayload[i % 4] ?? 0)));
+}
+
+test('each frame is masked with a new key', async () => {
+  const server = await rawServer((socket, request) => socket.write(upgradeResponse(request)));
+  const { client } = await dialOpen(server.address);
+  const message = Buffer.from('7 bytes');
+  const frameBytes = 6 + message.length;
+  const offsets = [0, 1, 2, 3].map((i) => server.received.length + i * frameBytes);
+  const end = server.received.length + offsets.length * frameBytes;
+  for (const _ of offsets) client.send(message);
+  await waitUntil('all frames', () => server.received.length === end);
+  const bodies = offsets.map((offset) => server.received.subarray(offset + 2, offset + frameBytes));
+  for (const body of bodies) assert.deepEqual(unmask(body), message);
+  assert.equal(new Set(bodies.map((body) => body.readUInt32LE())).size, offsets.length);
+});
+
 const BAD_HANDSHAKES: readonly [name: string, response: (request: string) => string][] = [
   ['status 404', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
   ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n'],
@@ -103,11 +122,11 @@ for (const [name, bytes, code] of INVALID_FRAMES) {
       [{ bytes: Buffer.of(9), binary: true }],
       'only messages before the invalid frame may be delivered',
     );
-    // Two header bytes, a masking key of zeros, and the close code.
+    // Two header bytes, the masking key, and the close code.
     const closeFrame = server.received.subarray(-8);
     assert.deepEqual(
-      closeFrame,
-      Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff),
+      [...closeFrame.subarray(0, 2), ...unmask(closeFrame.subarray(2))],
+      [0x88, 0x82, code >> 8, code & 0xff],
       'the client must send a masked close frame',
     );
   });
@@ -134,23 +153,24 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
   await waitUntil('the pings', () => connection.controlFrames === 10_000);
   const bytesReadWhilePaused = server.received.length;
   server.socket?.resume();
-  const expected = Buffer.concat(
-    sent.map((message) => {
-      // The header of a masked binary frame, with a 64-bit or 16-bit length and a masking key of zeros.
-      const header = message.length > 65_535 ? Buffer.alloc(14) : Buffer.alloc(8);
-      header[0] = 0x82;
-      header[1] = 0x80 | (header.length === 14 ? 127 : 126);
-      header.writeUIntBE(message.length, header.length === 14 ? 6 : 2, header.length === 14 ? 4 : 2);
-      return Buffer.concat([header, message]);
-    }),
-  );
-  const requestBytes = server.received.indexOf('\r\n\r\n') + 4;
-  assert.equal(bytesReadWhilePaused, requestBytes);
-  await waitUntil('all queued messages', () => server.received.length >= requestBytes + expected.length);
-  assert.ok(server.received.subarray(requestBytes, requestBytes + expected.length).equals(expected));
+  let offset = server.received.indexOf('\r\n\r\n') + 4;
+  assert.equal(bytesReadWhilePaused, offset);
+  for (const message of sent) {
+    // The header of a masked binary frame, with a 64-bit or 16-bit length.
+    const isLong = message.length > 65_535;
+    const header = Buffer.alloc(isLong ? 10 : 4);
+    header.set([0x82, 0x80 | (isLong ? 127 : 126)]);
+    header.writeUIntBE(message.length, isLong ? 6 : 2, isLong ? 4 : 2);
+    const end = offset + header.length + 4 + message.length;
+    await waitUntil('the next queued message', () => server.received.length >= end);
+    const frame = server.received.subarray(offset, end);
+    assert.deepEqual(frame.subarray(0, header.length), header);
+    assert.ok(unmask(frame.subarray(header.length)).equals(message));
+    offset = end;
+  }
   // No pong follows: the client skips pongs while much data is queued.
   await new Promise((resolve) => setTimeout(resolve, 20));
-  assert.equal(server.received.length, requestBytes + expected.length);
+  assert.equal(server.received.length, offset);
 });
 
 test('a disconnect without a close frame is reported once', async () => {

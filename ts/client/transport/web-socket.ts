@@ -6,10 +6,7 @@
 //
 // Receiving: the socket reads into one long-lived buffer, and messages are delivered as views of it. message-reader.ts
 // validates the server's frames.
-//
-// The masking key is zero, so payloads are sent unchanged. Masking protects proxies from scripts in browsers, which
-// does not apply here, and it would cost an extra pass over the data.
-import { randomBytes } from 'node:crypto';
+import { randomBytes, randomInt } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
 import { describeNetworkError } from '../../base/network-errors.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
@@ -215,14 +212,10 @@ export class WebSocketClient implements MessageSink {
     if (this.#sendBufferBytes + HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) this.#flush();
     if (HEADER_BYTES_MAX + payloadBytes > SEND_BUFFER_BYTES) {
       const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + payloadBytes);
-      const offset = writeHeader(frame, 0, opcode, payloadBytes);
-      frame.set(payload, offset);
-      this.#socket.write(frame.subarray(0, offset + payloadBytes));
+      this.#socket.write(frame.subarray(0, encodeFrame(frame, 0, opcode, payload)));
       return;
     }
-    this.#sendBufferBytes = writeHeader(this.#sendBuffer, this.#sendBufferBytes, opcode, payloadBytes);
-    this.#sendBuffer.set(payload, this.#sendBufferBytes);
-    this.#sendBufferBytes += payloadBytes;
+    this.#sendBufferBytes = encodeFrame(this.#sendBuffer, this.#sendBufferBytes, opcode, payload);
     if (this.#isFlushScheduled) return;
     this.#isFlushScheduled = true;
     nextTick(this.#scheduledFlush);
@@ -284,30 +277,34 @@ export class WebSocketClient implements MessageSink {
 }
 
 /**
- * Writes a frame header at `start`, and returns the offset after it. A length byte of 126 or 127 means that a 16-bit or
+ * Writes a masked frame at `start`, and returns the offset after it. A length byte of 126 or 127 means that a 16-bit or
  * 64-bit length follows.
  */
-function writeHeader(out: Uint8Array, start: number, opcode: number, payloadBytes: number): number {
+function encodeFrame(out: Buffer, start: number, opcode: number, payload: Uint8Array): number {
+  const payloadBytes = payload.length;
   let offset = start;
   out[offset++] = FINAL_BIT | opcode;
   if (payloadBytes < 126) {
     out[offset++] = MASKED_BIT | payloadBytes;
   } else if (payloadBytes < 0x1_0000) {
     out[offset++] = MASKED_BIT | 126;
-    out[offset++] = payloadBytes >>> 8;
-    out[offset++] = payloadBytes;
+    offset = out.writeUInt16BE(payloadBytes, offset);
   } else {
     out[offset++] = MASKED_BIT | 127;
-    out.fill(0, offset, offset + 4); // The high 32 bits of the length are always zero.
-    offset += 4;
-    out[offset++] = payloadBytes >>> 24;
-    out[offset++] = payloadBytes >>> 16;
-    out[offset++] = payloadBytes >>> 8;
-    out[offset++] = payloadBytes;
+    offset = out.writeBigUInt64BE(BigInt(payloadBytes), offset);
   }
-  out[offset++] = 0; // The masking key.
-  out[offset++] = 0;
-  out[offset++] = 0;
-  out[offset++] = 0;
-  return offset;
+  // RFC 6455, section 5.3, requires an unpredictable key for each frame. `randomInt` draws from a cached pool.
+  const maskingKey = randomInt(2 ** 32) | 0;
+  offset = out.writeInt32LE(maskingKey, offset);
+  out.set(payload, offset);
+  applyMask(new DataView(out.buffer, out.byteOffset + offset, payloadBytes), maskingKey);
+  return offset + payloadBytes;
+}
+
+/** XORs `payload` in place with the repeated little-endian bytes of `key`, four bytes at a time. */
+function applyMask(payload: DataView, key: number): void {
+  const { byteLength } = payload;
+  let i = 0;
+  for (; i + 4 <= byteLength; i += 4) payload.setInt32(i, payload.getInt32(i, true) ^ key, true);
+  for (; i < byteLength; i++) payload.setUint8(i, payload.getUint8(i) ^ (key >>> (8 * (i & 3))));
 }
