@@ -3,6 +3,8 @@
 // The client starts with a single shard, and fetches the map when a group rejects a request because of a *stale route*,
 // which means that a split has moved the keys to another group. Shards only split and never merge, so maps from
 // different nodes can be combined, and a known boundary never has to be discarded.
+
+import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
@@ -14,7 +16,6 @@ import {
   type ShardMap,
   shardIndexOf,
 } from '../proto/shard-map.js';
-import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
 import type { ChannelListener, ResponseHandler } from './channel.js';
 import type { PipelineDeps } from './pipeline-deps.js';

@@ -1,8 +1,9 @@
 // Requests that are not batched, such as scan pages, watch polls, status and administrative requests. They are safe to
 // repeat, so they are retried until they get a response or time out.
+
+import { Backoff } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
-import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
 import { type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
 import type { PipelineDeps } from './pipeline-deps.js';

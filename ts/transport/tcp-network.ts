@@ -8,6 +8,7 @@
 // This file dials, runs the handshake and detects dead connections. `PeerListener` accepts connections, `TcpConnection`
 // is one connection, `Peer` holds both connections to one node, and `PeerErrorLog` reports errors.
 import { connect } from 'node:net';
+import { Backoff } from '../base/backoff.js';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
@@ -15,7 +16,6 @@ import { PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX, type PeerHello } from '../proto/peer-hello.js';
 import type { TlsContext } from '../tls/tls.js';
 import { type NodeId, tryParseHostPort } from './address.js';
-import { Backoff } from './backoff.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
 import { closedDuringTlsHandshake, duplicateNodeRefusal, refusedLocally, unreachableError } from './peer-error.js';
@@ -47,6 +47,7 @@ const WATCHDOG_INTERVAL_MS = 500;
 // A dialled connection that receives nothing for this many watchdog ticks is redialled. This also limits the time for
 // connecting and for the handshake.
 const SILENT_TICKS_MAX = 6;
+const REDIAL_BACKOFF = { initialMs: 50, maxMs: 3_000 };
 const STABLE_TICKS = 10; // after being connected for this many watchdog ticks, a peer's backoff is reset
 const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two redials of a peer by `#dialBack`
 
@@ -101,7 +102,8 @@ export class TcpNetwork implements Network {
    * Adds a peer, or updates its addresses. Invalid addresses are ignored, and if none is valid, the old ones are kept.
    */
   setAddress(id: NodeId, ...addresses: readonly string[]): Peer {
-    const peer = this.#peers.get(id) ?? new Peer(id, new Backoff(this.#options.random));
+    const peer =
+      this.#peers.get(id) ?? new Peer(id, new Backoff(this.#options.clock, this.#options.random, REDIAL_BACKOFF));
     this.#peers.set(id, peer);
     const hadNoAddress = peer.address === null;
     const parsed = addresses.map(tryParseHostPort).filter((address) => address !== null);
@@ -112,7 +114,7 @@ export class TcpNetwork implements Network {
 
   #removePeer(peer: Peer): void {
     this.#peers.delete(peer.id);
-    peer.redialTimer?.cancel();
+    peer.backoff.cancel();
     peer.receiveConnection?.close('the peer is no longer a member');
     peer.sendConnection?.end('the peer is no longer a member');
     if (peer.connected) this.#handler?.onConnected(peer.id, false);
@@ -175,7 +177,7 @@ export class TcpNetwork implements Network {
     this.#watchdog?.cancel();
     this.#stopWatchingTls?.();
     for (const peer of this.#peers.values()) {
-      peer.redialTimer?.cancel();
+      peer.backoff.cancel();
       peer.sendConnection?.end('closing');
       peer.sendConnection = undefined;
       peer.receiveConnection?.close('closing');
@@ -219,7 +221,7 @@ export class TcpNetwork implements Network {
     if ((receiveConnection !== undefined && !stuck) || now - peer.lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
     peer.lastDialBackAt = now;
     receiveConnection?.close('redialling because the peer has connected');
-    peer.redialTimer?.cancel();
+    peer.backoff.cancel();
     this.#dial(peer);
   }
 
@@ -271,10 +273,9 @@ export class TcpNetwork implements Network {
           this.#errorLog.report(peer, unreachableError(peer.address, connection, reason));
         peer.onDialFailed();
       }
-      const retryMs = peer.backoff.next();
+      peer.backoff.cancel();
+      const retryMs = peer.backoff.wait(() => this.#dial(peer)) ?? 0;
       this.#options.logger.debug('a peer is not connected', { peer: peer.id, reason, retryMs: Math.round(retryMs) });
-      peer.redialTimer?.cancel();
-      peer.redialTimer = this.#options.clock.after(retryMs, () => this.#dial(peer));
     },
   };
 

@@ -1,8 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Timer } from '../base/clock.js';
+import type { Backoff } from '../base/backoff.js';
 import type { PeerHello } from '../proto/peer-hello.js';
 import { type HostPort, type NodeId, tryParseHostPort } from './address.js';
-import type { Backoff } from './backoff.js';
 import type { PeerCounters } from './network.js';
 import type { PeerError } from './peer-error.js';
 import type { TcpConnection } from './tcp-connection.js';
@@ -46,7 +45,6 @@ export class Peer {
   duplicate: DuplicateConnection | undefined;
   /** The value of `isFullyConnected` that was last reported to the `NetworkHandler`. */
   connected = false;
-  redialTimer: Timer | undefined;
   /**
    * When this node last dialled the peer without waiting for the backoff, because the peer had just connected. Used to
    * limit the rate of such dials.

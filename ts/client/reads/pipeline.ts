@@ -3,6 +3,8 @@
 //
 // Reads can be retried freely. The group serves each batch from one snapshot, and a call is never split across batches,
 // so all keys of a call are read at the same point in time.
+
+import { Backoff } from '../../base/backoff.js';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -17,7 +19,6 @@ import {
   type ReadKeyBuffer,
 } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { Backoff } from '../backoff.js';
 import { isNodeFailure, type ResponseHandler } from '../channel.js';
 import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
 import type { PipelineDeps } from '../pipeline-deps.js';

@@ -3,13 +3,14 @@
 //
 // Direct connections are only an optimization. Every node forwards requests, so a request without a leader connection
 // uses the main one.
+
+import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { decodeError, decodeLeader, type Leader } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, META_GROUP, readFrameHeader } from '../../proto/frame.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
-import { Backoff } from '../backoff.js';
 import { isEndpoint } from './endpoints.js';
 import type { NodeSocket, SocketEvents } from './node-socket.js';
 

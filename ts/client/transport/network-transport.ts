@@ -18,11 +18,12 @@
 // | connected + dialling | the new socket fails              | keep the old one; wait `FOLLOW_INTERVAL_MS` to retry    |
 // | disconnected         | all endpoints are another cluster | `onEnded`, if the client was ever connected             |
 // | disconnected         | some are, the others are down     | `onForeignCluster` after `FOREIGN_CLUSTER_MS`; continue |
+
+import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/connection-frames.js';
 import type { TlsContext } from '../../tls/tls.js';
-import { Backoff } from '../backoff.js';
 import type { ClientTransport, TransportEvents } from '../client-transport.js';
 import { isEndpoint } from './endpoints.js';
 import { LeaderConnections } from './leader-connections.js';

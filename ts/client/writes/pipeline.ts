@@ -22,6 +22,7 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 
+import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -29,7 +30,6 @@ import { encodeRegisterFrame, generateSessionSecret, stampSession } from '../../
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { Backoff } from '../backoff.js';
 import type { PendingCalls } from '../call.js';
 import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
 import { GroupInflight, type InflightLimiter, SendWindow, StallDetector } from '../flow-control.js';

@@ -1,4 +1,4 @@
-import type { Clock, Random, Timer } from '../base/clock.js';
+import type { Clock, Random, Timer } from './clock.js';
 
 /** Caps the exponent, so that the delay stays finite however many attempts fail. */
 const DOUBLINGS_MAX = 30;
@@ -11,7 +11,7 @@ export interface BackoffOptions {
 }
 
 /**
- * Exponential backoff. Each delay is shortened by up to half at random, so that clients that failed together do not
+ * Exponential backoff. Each delay is shortened by up to half at random, so that callers that failed together do not
  * retry together.
  */
 export class Backoff {
@@ -34,18 +34,22 @@ export class Backoff {
   /**
    * Calls `callback` after the next delay. Does nothing if a wait is already in progress, so simultaneous failures
    * count as one.
+   *
+   * @returns The delay in milliseconds, or undefined if a wait was already in progress.
    */
-  wait(callback: () => void): void {
-    if (this.#timer !== undefined) return;
-    const delayMs = Math.min(
+  wait(callback: () => void): number | undefined {
+    if (this.#timer !== undefined) return undefined;
+    const delayMsMax = Math.min(
       this.#options.maxMs,
       this.#options.initialMs * 2 ** Math.min(this.#attempts, DOUBLINGS_MAX),
     );
     this.#attempts++;
-    this.#timer = this.#clock.after(delayMs * (1 - this.#random() / 2), () => {
+    const delayMs = delayMsMax * (1 - this.#random() / 2);
+    this.#timer = this.#clock.after(delayMs, () => {
       this.#timer = undefined;
       callback();
     });
+    return delayMs;
   }
 
   /** Resets the delay after a success. Cancels a wait in progress without calling its callback. */
