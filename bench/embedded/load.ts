@@ -1,7 +1,9 @@
 // A closed-loop load: each caller awaits one operation and then starts the next.
+
+import { createHistogram } from 'node:perf_hooks';
 import { seededRandom } from '../../ts/base/random.js';
 import { keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { LatencyHistogram } from './latency-histogram.js';
+import { toSample } from '../../ts/cli/bench/recorder.js';
 import type { MeasuredStore } from './store.js';
 
 export const KEY_BYTES = 16;
@@ -12,7 +14,7 @@ export const WORKLOADS = ['put', 'get', 'hot-get'] as const;
 export type Workload = (typeof WORKLOADS)[number];
 
 export class EmbeddedLoad {
-  readonly latencies = new LatencyHistogram();
+  readonly latencies = createHistogram();
   readonly #store: MeasuredStore;
   readonly #workload: Workload;
   readonly #keys: readonly string[];
@@ -46,7 +48,7 @@ export class EmbeddedLoad {
    * @throws Error if a get returns no value, or a value of the wrong length.
    */
   async run(callers: number, seconds: number): Promise<void> {
-    this.latencies.clear();
+    this.latencies.reset();
     const end = performance.now() + seconds * 1_000;
     const caller = this.#workload === 'put' ? () => this.#putUntil(end) : () => this.#getUntil(end);
     await Promise.all(Array.from({ length: callers }, caller));
@@ -58,7 +60,7 @@ export class EmbeddedLoad {
     do {
       await store.put(this.#nextKey(), this.#value);
       const now = performance.now();
-      this.latencies.record(now - startedAt);
+      this.latencies.record(toSample((now - startedAt) * 1e6));
       startedAt = now;
     } while (startedAt < end);
   }
@@ -72,7 +74,7 @@ export class EmbeddedLoad {
       const now = performance.now();
       if (value?.byteLength !== byteLength)
         throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
-      this.latencies.record(now - startedAt);
+      this.latencies.record(toSample((now - startedAt) * 1e6));
       startedAt = now;
     } while (startedAt < end);
   }

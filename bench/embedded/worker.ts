@@ -67,10 +67,10 @@ async function measure(store: MeasuredStore, load: EmbeddedLoad, task: Task): Pr
   observer.disconnect();
   const { latencies } = load;
   return {
-    opsPerSecond: (latencies.total * 1_000) / elapsedMs,
-    p50Micros: latencies.percentileMs(0.5) * 1_000,
-    p99Micros: latencies.percentileMs(0.99) * 1_000,
-    cpuMicrosPerOp: cpuMicros / latencies.total,
+    opsPerSecond: (latencies.count * 1_000) / elapsedMs,
+    p50Micros: latencies.percentile(50) / 1_000,
+    p99Micros: latencies.percentile(99) / 1_000,
+    cpuMicrosPerOp: cpuMicros / latencies.count,
     gcPercent: (gcMs * 100) / elapsedMs,
   };
 }

@@ -1,7 +1,9 @@
 // One eraft node with a no-op state machine and default settings: fsync, sessions and snapshots are on. Its argument is
 // a `Job` as JSON.
+
+import { createHistogram } from 'node:perf_hooks';
+import { toSample } from '../../ts/cli/bench/recorder.js';
 import { ReplicatedStateMachine, type StateMachine } from '../../ts/index.js';
-import { LatencyHistogram } from '../embedded/latency-histogram.js';
 import type { Job, JobResult } from './job.js';
 
 const stateMachine: StateMachine = {
@@ -16,7 +18,7 @@ async function measure(
   { inFlight, bytes, warmupSeconds, seconds, sampleEvery }: Job,
 ): Promise<JobResult> {
   const [startMs, start] = [Date.now() + warmupSeconds * 1_000, performance.now() + warmupSeconds * 1_000];
-  const latencies = new LatencyHistogram();
+  const latencies = createHistogram();
   const command = Buffer.alloc(bytes);
   let sent = 0;
   let finished = false;
@@ -28,12 +30,12 @@ async function measure(
       if (sentAt === 0) continue;
       const now = performance.now();
       if (now > start + seconds * 1_000) finished = true;
-      else if (now > start) latencies.record(now - sentAt);
+      else if (now > start) latencies.record(toSample((now - sentAt) * 1e6));
     }
   };
   await Promise.all(Array.from({ length: inFlight }, runCaller));
-  const [p50Ms, p99Ms] = [latencies.percentileMs(0.5), latencies.percentileMs(0.99)];
-  return { count: latencies.total * sampleEvery, p50Ms, p99Ms, startMs, endMs: startMs + seconds * 1_000 };
+  const [p50Ms, p99Ms] = [latencies.percentile(50) / 1e6, latencies.percentile(99) / 1e6];
+  return { count: latencies.count * sampleEvery, p50Ms, p99Ms, startMs, endMs: startMs + seconds * 1_000 };
 }
 
 const job = JSON.parse(process.argv[2] ?? '') as Job;

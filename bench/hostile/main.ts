@@ -1,8 +1,9 @@
 // npm run bench:hostile: measures how 64 abusive clients affect a well-behaved client.
 import { readFileSync } from 'node:fs';
+import { createHistogram } from 'node:perf_hooks';
 import { fileURLToPath } from 'node:url';
 import type { Command } from 'commander';
-import { Histogram } from '../../ts/cli/bench/histogram.js';
+import { toSample } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
 import {
   type BaseOptions,
@@ -84,7 +85,7 @@ async function fill(client: Client): Promise<void> {
 
 /** Runs small gets in a closed loop for `seconds`. */
 async function measure(client: Client, seconds: number, prefix = SMALL_PREFIX): Promise<GetMetrics> {
-  const latencies = new Histogram();
+  const latencies = createHistogram();
   const end = performance.now() + seconds * 1_000;
   let errors = 0;
   const runCaller = async (caller: number): Promise<void> => {
@@ -93,7 +94,7 @@ async function measure(client: Client, seconds: number, prefix = SMALL_PREFIX): 
       await client.get(`${prefix}${n % SMALL_KEYS}`).catch(() => {
         errors += 1;
       });
-      latencies.record(Math.round((performance.now() - started) * 1e6));
+      latencies.record(toSample((performance.now() - started) * 1e6));
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, (_, caller) => runCaller(caller)));

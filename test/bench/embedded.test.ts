@@ -4,38 +4,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Batcher } from '../../bench/embedded/batcher.js';
-import { LatencyHistogram } from '../../bench/embedded/latency-histogram.js';
 import { EmbeddedLoad } from '../../bench/embedded/load.js';
 import { main } from '../../bench/embedded/main.js';
 import { buildScenarios, integerListParser } from '../../bench/embedded/matrix.js';
 import { packageVersions } from '../../bench/embedded/packages.js';
 import type { MeasuredStore } from '../../bench/embedded/store.js';
 import { buildEmbeddedRow, renderRows } from '../../bench/embedded/table.js';
-
-test('latency percentiles are accurate to 1%, from nanoseconds to seconds', () => {
-  for (const scaleMs of [1e-5, 1e-3, 1, 30]) {
-    const latencies = new LatencyHistogram();
-    for (let n = 1; n <= 100; n++) latencies.record(n * scaleMs);
-    assert.equal(latencies.total, 100);
-    for (const quantile of [0.5, 0.9, 0.99]) {
-      const expected = quantile * 100 * scaleMs;
-      const error = Math.abs(latencies.percentileMs(quantile) - expected);
-      assert.ok(error <= expected * 0.01, `got ${latencies.percentileMs(quantile)} ms, expected ${expected} ms`);
-    }
-  }
-});
-
-test('a latency percentile is NaN without samples, 0 for a sample of 0, and clamped for a very large sample', () => {
-  const latencies = new LatencyHistogram();
-  assert.ok(Number.isNaN(latencies.percentileMs(0.5)));
-  latencies.record(0);
-  assert.equal(latencies.percentileMs(0.5), 0);
-  latencies.clear();
-  latencies.record(60_000);
-  // Samples are clamped to about 4.3 s.
-  assert.ok(latencies.percentileMs(0.5) > 4_200);
-  assert.equal(latencies.total, 1);
-});
 
 test('calls in one turn form one batch, and calls made while that batch runs form the next', async () => {
   const batches: number[][] = [];
@@ -87,10 +61,10 @@ test('the load generator fills every key, keeps the given number of calls in fli
   maxPending = 0;
   await puts.run(9, 0.2);
   assert.equal(maxPending, 9);
-  assert.ok(puts.latencies.total >= 9);
+  assert.ok(puts.latencies.count >= 9);
   const gets = new EmbeddedLoad(store, 'get', 50, 7);
   await gets.run(1, 0.001);
-  assert.ok(gets.latencies.total > 0);
+  assert.ok(gets.latencies.count > 0);
   stored.clear();
   // The error names what was read (undefined) and the expected size (7 bytes).
   await assert.rejects(gets.run(1, 0.001), /\bundefined\b.*\b7\b/);

@@ -5,7 +5,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
-import { Histogram } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
 import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
@@ -159,36 +158,24 @@ test('KeyBuffer produces the same keys as keyAt', () => {
   assert.equal(keyAt(71, /* keyLength */ 4, /* spread */ true), 'z071');
 });
 
-test('histogram percentiles are within 0.1% of the exact values', () => {
-  const histogram = new Histogram();
-  assert.equal(histogram.percentile(50), 0);
+test('recorded percentiles are within 0.1% of the exact values', () => {
+  const recorder = new Recorder();
   const random = seededRandom(5);
-  const values = Array.from({ length: 20_000 }, () => Math.floor(10 ** (random() * 12)));
-  for (const value of values) histogram.record(value);
-  values.sort((a, b) => a - b);
-  assert.equal(histogram.count, values.length);
-  assert.equal(histogram.min, values[0]);
-  assert.equal(histogram.max, values.at(-1));
-  assert.ok(Math.abs(histogram.mean / (values.reduce((a, b) => a + b) / values.length) - 1) < 1e-9);
-  for (const percent of [0.01, 1, 50, 90, 99, 99.9, 100]) {
-    const exact = values[Math.ceil((values.length * percent) / 100) - 1] ?? Number.NaN;
-    const reported = histogram.percentile(percent);
-    assert.ok(reported >= exact && reported <= exact * 1.001, `p${percent}: ${reported} for ${exact}`);
+  const valuesNs = Array.from({ length: 20_000 }, () => 10 ** (random() * 12)).sort((a, b) => a - b);
+  for (const ns of valuesNs) recorder.recordSuccess('put', ns);
+  const latency = recorder.summary(1).kinds.put?.latency;
+  for (const percent of [50, 90, 99, 99.9]) {
+    const exactNs = valuesNs[Math.round((valuesNs.length * percent) / 100) - 1] ?? Number.NaN;
+    const reportedNs = 1_000 * (latency?.percentilesUs[`p${percent}`] ?? Number.NaN);
+    assert.ok(Math.abs(reportedNs / exactNs - 1) <= 0.001, `p${percent}: ${reportedNs} for ${exactNs}`);
   }
 });
 
-test('the histogram reports boundary values exactly, and clamps values out of range', () => {
-  // 2 ** 42 - 1 is the largest value that the histogram can hold.
-  for (const value of [0, 1, 1_023, 1_024, 2_047, 2_048, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 42 - 1]) {
-    const histogram = new Histogram();
-    histogram.record(value);
-    assert.deepEqual([histogram.min, histogram.percentile(100), histogram.percentile(0.1)], [value, value, value]);
-  }
-  const histogram = new Histogram();
-  histogram.record(-5);
-  histogram.record(0.4);
-  histogram.record(1e15);
-  assert.deepEqual([histogram.min, histogram.percentile(50), histogram.max], [0, 0, 2 ** 42 - 1]);
+test('recorded latencies below a nanosecond count as zero, and so does an empty interval', () => {
+  const recorder = new Recorder();
+  for (const ns of [-5, 0, 0.4]) recorder.recordSuccess('get', ns);
+  assert.deepEqual(recorder.takeRecent(), { operations: 3, p50Us: 0, p99Us: 0 });
+  assert.deepEqual(recorder.takeRecent(), { operations: 0, p50Us: 0, p99Us: 0 });
 });
 
 test('open loop: the generator never runs ahead of its schedule, and does not spin between operations', async () => {

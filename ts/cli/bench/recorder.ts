@@ -1,6 +1,6 @@
 // Records the results of a benchmark: latencies by operation kind, and error counts by code.
+import { createHistogram, type Histogram } from 'node:perf_hooks';
 import { EraftError } from '../../base/errors.js';
-import { Histogram } from './histogram.js';
 
 export type OperationKind = 'put' | 'get';
 
@@ -23,6 +23,9 @@ export interface OperationSummary {
 /** Converts nanoseconds to microseconds, rounded to two decimals. */
 const toMicros = (ns: number): number => Math.round(ns / 10) / 100;
 
+/** Rounds a latency in nanoseconds to a positive integer, which Node's HDR histogram requires. */
+export const toSample = (ns: number): number => Math.max(1, Math.round(ns));
+
 function summarize(histogram: Histogram): LatencySummary | null {
   if (histogram.count === 0) return null;
   const percentiles = PERCENTILES.map((percent) => [`p${percent}`, toMicros(histogram.percentile(percent))] as const);
@@ -35,15 +38,16 @@ function summarize(histogram: Histogram): LatencySummary | null {
 }
 
 export class Recorder {
-  readonly #histograms: Readonly<Record<OperationKind, Histogram>> = { put: new Histogram(), get: new Histogram() };
+  readonly #histograms = { put: createHistogram(), get: createHistogram() };
   readonly #errors = new Map<string, number>();
-  #recent = new Histogram();
+  #recent = createHistogram();
   #errorCount = 0;
 
   /** @param ns - The time from the operation's scheduled start to its response. */
   recordSuccess(kind: OperationKind, ns: number): void {
-    this.#histograms[kind].record(ns);
-    this.#recent.record(ns);
+    const sample = toSample(ns);
+    this.#histograms[kind].record(sample);
+    this.#recent.record(sample);
   }
 
   recordError(error: unknown): void {
@@ -63,7 +67,7 @@ export class Recorder {
   /** Returns the statistics since the previous call, for the progress line, and resets them. */
   takeRecent(): { readonly operations: number; readonly p50Us: number; readonly p99Us: number } {
     const recent = this.#recent;
-    this.#recent = new Histogram();
+    this.#recent = createHistogram();
     return { operations: recent.count, p50Us: toMicros(recent.percentile(50)), p99Us: toMicros(recent.percentile(99)) };
   }
 
