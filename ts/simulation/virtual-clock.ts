@@ -33,6 +33,11 @@ export class VirtualTime {
     return this.#heap[0]?.dueAt ?? Number.POSITIVE_INFINITY;
   }
 
+  /** The number of events that have neither run nor been cancelled. */
+  get pendingEvents(): number {
+    return this.#heap.filter((event) => event.run !== null).length;
+  }
+
   at(time: number, run: () => void): Timer {
     const heap = this.#heap;
     const event: ScheduledEvent = {

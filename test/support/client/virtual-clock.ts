@@ -1,28 +1,18 @@
 // A `Clock` for client tests. Time advances only when the test calls `advance`. A turn is one iteration of the event
 // loop: the client collects the calls of a turn and sends them from an `endOfTurn` callback.
 import type { Clock, Timer } from '../../../ts/base/clock.js';
-
-interface PendingTimer {
-  readonly dueAt: number;
-  /** The creation order, which breaks ties between timers that are due at the same time. */
-  readonly order: number;
-  readonly callback: () => void;
-}
+import { VirtualTime } from '../../../ts/simulation/virtual-clock.js';
 
 export class VirtualClock implements Clock {
-  #now = 0;
-  #nextOrder = 0;
-  #timers = new Set<PendingTimer>();
-  #endOfTurnCallbacks: (() => void)[] = [];
+  readonly #time = new VirtualTime();
+  readonly #endOfTurnCallbacks: (() => void)[] = [];
 
   now(): number {
-    return this.#now;
+    return this.#time.now();
   }
 
   after(ms: number, callback: () => void): Timer {
-    const timer = { dueAt: this.#now + ms, order: this.#nextOrder++, callback };
-    this.#timers.add(timer);
-    return { cancel: () => this.#timers.delete(timer) };
+    return this.#time.at(this.now() + ms, callback);
   }
 
   endOfTurn(callback: () => void): void {
@@ -30,7 +20,7 @@ export class VirtualClock implements Clock {
   }
 
   get timerCount(): number {
-    return this.#timers.size;
+    return this.#time.pendingEvents;
   }
 
   /** Runs the end-of-turn callbacks once. The requests that they send are then in flight, and have no response yet. */
@@ -49,24 +39,12 @@ export class VirtualClock implements Clock {
 
   /** Advances time by `ms`. Timers that become due fire in the order of their due times. */
   async advance(ms: number): Promise<void> {
-    const end = this.#now + ms;
+    const end = this.now() + ms;
     await this.runUntilIdle();
-    for (let next = this.#nextDueTimer(end); next !== undefined; next = this.#nextDueTimer(end)) {
-      this.#timers.delete(next);
-      this.#now = Math.max(this.#now, next.dueAt);
-      next.callback();
+    while (this.#time.nextDueAt <= end) {
+      this.#time.step();
       await this.runUntilIdle();
     }
-    this.#now = end;
-  }
-
-  #nextDueTimer(end: number): PendingTimer | undefined {
-    let next: PendingTimer | undefined;
-    for (const timer of this.#timers) {
-      if (timer.dueAt > end) continue;
-      if (next === undefined || timer.dueAt < next.dueAt || (timer.dueAt === next.dueAt && timer.order < next.order))
-        next = timer;
-    }
-    return next;
+    this.#time.runTo(end);
   }
 }
