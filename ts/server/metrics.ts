@@ -1,11 +1,10 @@
 // /metrics in the Prometheus text format. The node (Raft and storage) and the server (its client-facing listeners) keep
 // the counters, and this file reads them at each scrape. A *frame* is one message of eraft's binary protocol.
 import { performance } from 'node:perf_hooks';
-import type { Metric } from 'prom-client';
-import Registry from 'prom-client/lib/registry.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
+import type { HistogramSnapshot } from '../kv/status/metrics.js';
 import type { HttpStats } from './http/api.js';
 import type { MetricsSnapshot, ServedNode } from './node-interface.js';
 import type { RedisStats } from './redis/server.js';
@@ -22,40 +21,12 @@ interface Sample {
 type StorageStats = NonNullable<MetricsSnapshot['storage']>;
 type MetricType = 'counter' | 'gauge' | 'histogram';
 
-/**
- * A histogram with non-cumulative counts. `bounds` holds the upper bounds, and `counts` has one more element for the
- * overflow.
- */
-interface Buckets {
-  readonly bounds: readonly number[];
-  readonly counts: readonly number[];
-  readonly sum: number;
-  readonly count: number;
-}
-
-/**
- * A metric for prom-client's registry that gets its samples from a callback at each scrape. prom-client's own classes
- * would instead store a second copy of each value.
- */
-class CallbackMetric {
+interface Metric {
   readonly name: string;
+  /** One line without backslashes, because it is not escaped. */
   readonly help: string;
   readonly type: MetricType;
-  /** Required by prom-client, which uses it to combine the values of several processes. */
-  readonly aggregator = 'sum';
-  readonly #read: () => readonly Sample[];
-
-  constructor(name: string, help: string, type: MetricType, read: () => readonly Sample[]) {
-    this.name = name;
-    this.help = help;
-    this.type = type;
-    this.#read = read;
-  }
-
-  get(): Promise<object> {
-    const { name, help, type, aggregator } = this;
-    return Promise.resolve({ name, help, type, aggregator, values: this.#read() });
-  }
+  readonly read: () => readonly Sample[];
 }
 
 export interface MetricsSources {
@@ -91,9 +62,10 @@ const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
   ERAFT_DISK_FULL: 0,
 };
 
-/** The metrics of one server, in a private registry. */
+/** The metrics of one server. */
 export class Metrics {
-  readonly #registry = new Registry();
+  readonly #metrics: Metric[] = [];
+  readonly #nodeId: number;
   readonly #sources: MetricsSources;
   /** The node's counters at the latest scrape. The callbacks below receive them as their argument. */
   #nodeMetrics: MetricsSnapshot;
@@ -101,7 +73,7 @@ export class Metrics {
   constructor(sources: MetricsSources) {
     this.#sources = sources;
     this.#nodeMetrics = sources.node.metrics();
-    this.#registry.setDefaultLabels({ node: String(sources.node.service.nodeId) });
+    this.#nodeId = sources.node.service.nodeId;
     this.#registerRaft();
     this.#registerConsistency();
     this.#registerRequests();
@@ -113,9 +85,9 @@ export class Metrics {
   }
 
   /** Renders all metrics from one reading of the node's counters. */
-  async read(): Promise<{ type: string; text: string }> {
+  read(): string {
     this.#nodeMetrics = this.#sources.node.metrics();
-    return { type: this.#registry.contentType, text: await this.#registry.metrics() };
+    return this.#metrics.map((metric) => formatMetric(metric, this.#nodeId)).join('\n');
   }
 
   /** Every node reports on all shards, so that a mismatch is visible even while the affected node is down. */
@@ -442,25 +414,37 @@ export class Metrics {
     this.#add(name, help, 'counter', () => [{ value: read(this.#nodeMetrics), labels: {} }]);
   }
 
-  #histogram(name: string, help: string, read: (metrics: MetricsSnapshot) => Buckets | undefined): void {
+  #histogram(name: string, help: string, read: (metrics: MetricsSnapshot) => HistogramSnapshot | undefined): void {
     this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#nodeMetrics)));
   }
 
   /** Registers a metric with any number of samples, such as one per label value. */
   #add(name: string, help: string, type: MetricType, read: () => readonly Sample[]): void {
-    // The cast is safe, because `get()` is the only method of `Metric` that the registry calls.
-    this.#registry.registerMetric(new CallbackMetric(name, help, type, read) as unknown as Metric);
+    this.#metrics.push({ name, help, type, read });
   }
 }
 
-function syncDurationBuckets(stats: StorageStats | undefined): Buckets | undefined {
+/** Renders a metric in the text exposition format, with a `node` label on each sample. */
+function formatMetric({ name, help, type, read }: Metric, node: number): string {
+  const lines = read().map(({ metricName = name, labels, value }) => {
+    const pairs = Object.entries({ ...labels, node }).map(([label, text]) => `${label}="${escapeLabel(String(text))}"`);
+    return `${metricName}{${pairs.join(',')}} ${String(value).replace('Infinity', value > 0 ? '+Inf' : 'Inf')}\n`;
+  });
+  return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join('')}`;
+}
+
+function escapeLabel(text: string): string {
+  return text.replaceAll(/["\\]/g, '\\$&').replaceAll('\n', '\\n');
+}
+
+function syncDurationBuckets(stats: StorageStats | undefined): HistogramSnapshot | undefined {
   if (stats === undefined) return undefined;
   const bounds = stats.syncBucketMicros.map((micros: number) => micros / 1e6);
   return { bounds, counts: stats.syncBuckets, sum: stats.syncMicros / 1e6, count: stats.syncCount };
 }
 
 /** Converts the buckets to the cumulative form that Prometheus expects. */
-function histogramSamples(name: string, buckets: Buckets | undefined): Sample[] {
+function histogramSamples(name: string, buckets: HistogramSnapshot | undefined): Sample[] {
   if (buckets === undefined) return [];
   const samples: Sample[] = [];
   let cumulative = 0;

@@ -29,8 +29,7 @@ export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
 }
 
 export async function metrics({ deps }: RequestContext): Promise<HttpResponse> {
-  const { type, text: body } = await deps.metrics();
-  return { status: 200, headers: { 'Content-Type': type }, body };
+  return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body: deps.metrics() };
 }
 
 export async function status({ request, deps }: RequestContext): Promise<HttpResponse> {

@@ -34,8 +34,8 @@ export interface HttpDeps {
   status(): Promise<ClusterStatus>;
   /** Returns the metric samples of the last hour. */
   trend(): readonly TrendPoint[];
-  /** Returns the body of /metrics and its content type. */
-  metrics(): Promise<{ readonly type: string; readonly text: string }>;
+  /** Returns the body of /metrics. */
+  metrics(): string;
 }
 
 /** One HTTP request, with its response and the handler's dependencies. */

@@ -1,10 +1,8 @@
 // Splits the bytes of a connection into requests.
 //
-// redis-parser does the decoding, but it was designed for replies and trusts every length and nesting depth. It is
-// therefore given only complete requests whose lengths were validated here. Inline commands, as typed in telnet, are
-// parsed here.
+// A request is an array of bulk strings, or an inline command as typed in telnet. Lengths are validated as they arrive,
+// and the arguments are sliced only once the request is complete, so a partial request holds no memory but its bytes.
 
-import Parser from 'redis-parser';
 import { fromLatin1 } from '../../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { throwRedisError } from './replies.js';
@@ -29,7 +27,6 @@ const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
 const EMPTY = Buffer.alloc(0);
 
 export class RequestReader {
-  readonly #parser: Parser;
   /**
    * The received bytes, followed in memory by `#spareCapacity` unused bytes. Received bytes are never overwritten,
    * because parsed arguments point into them.
@@ -47,17 +44,6 @@ export class RequestReader {
   #argsRemaining: number | undefined;
   /** True while the current request is being skipped, because it exceeds REQUEST_BYTES_MAX or REQUEST_ARGS_MAX. */
   #isTooLarge = false;
-  #parsedArgs: Args = [];
-
-  constructor() {
-    this.#parser = new Parser({
-      returnBuffers: true,
-      returnReply: (args: Args) => {
-        this.#parsedArgs = args;
-      },
-      returnError: (error) => throwProtocolError(error.message),
-    });
-  }
 
   get memoryBytes(): number {
     return this.#buffer.length + this.#spareCapacity;
@@ -122,14 +108,9 @@ export class RequestReader {
     return this.#validatedEnd > this.#buffer.length ? undefined : this.#decode();
   }
 
-  /**
-   * Consumes the current request and returns its arguments, which `#parser.execute` stores in `#parsedArgs` before it
-   * returns. They are empty for a request that is too large.
-   */
+  /** Consumes the current request and returns its arguments. They are empty for a request that is too large. */
   #decode(): Args {
-    if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#validatedEnd));
-    const args = this.#parsedArgs;
-    this.#parsedArgs = [];
+    const args = this.#isTooLarge ? [] : sliceArgs(this.#buffer, this.#requestStart, this.#validatedEnd);
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
@@ -167,6 +148,21 @@ export class RequestReader {
     if (/^(post|host:) /i.test(line)) throwProtocolError('this port speaks the Redis protocol, not HTTP');
     return Array.from(line.matchAll(INLINE_ARG), unquote).map(fromLatin1);
   }
+}
+
+/** Returns views of the arguments of the complete, validated request between `start` and `end`. */
+function sliceArgs(bytes: Buffer, start: number, end: number): Args {
+  const args: Buffer[] = [];
+  let offset = start;
+  while (bytes[offset] !== DOLLAR) offset++; // Skip the argument count.
+  while (offset < end) {
+    let length = 0;
+    while (bytes[++offset] !== CR) length = 10 * length + (bytes[offset] ?? 0) - ZERO;
+    offset += 2;
+    args.push(bytes.subarray(offset, offset + length));
+    offset += length + 2;
+  }
+  return args;
 }
 
 /**
