@@ -17,12 +17,12 @@ import {
 } from '../../ts/proto/command-batch.js';
 import { encodeFrame, frameBody, readFrameHeader, readNeighbor, stampNeighbor } from '../../ts/proto/frame.js';
 import { CommandBatch } from '../../ts/proto/generated/command/command-batch.js';
-import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
 import { decodeReadKeys, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
 import { buildReadResult, buildResultBatch, buildScanPage } from '../support/result-encoders.js';
+import { ReadBatch } from './generated/command/read-batch.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();

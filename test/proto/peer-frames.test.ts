@@ -4,8 +4,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
 import { EraftError } from '../../ts/base/errors.js';
-import { Forward } from '../../ts/proto/generated/peer/forward.js';
-import { RaftFrame } from '../../ts/proto/generated/peer/raft-frame.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import {
   checkPeerBody,
@@ -28,6 +26,8 @@ import {
 } from '../../ts/proto/peer-hello.js';
 import { HEALTH, type Message } from '../../ts/raft/messages.js';
 import { fc } from '../support/fast-check.js';
+import { Forward } from './generated/peer/forward.js';
+import { RaftFrame } from './generated/peer/raft-frame.js';
 
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });

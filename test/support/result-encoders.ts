@@ -1,8 +1,11 @@
 // Builds the bodies of write, read and scan responses. The encoders use the generated FlatBuffers code, so that the
 // bytes do not depend on the hand-written decoders under test. FlatBuffers vectors are built back to front.
 import { Builder } from 'flatbuffers';
-import { EntryHeader } from '../../ts/proto/generated/command/entry-header.js';
-import * as wire from '../../ts/proto/generated/command.js';
+import { CommandResult as WireCommandResult } from '../proto/generated/command/command-result.js';
+import { EntryHeader } from '../proto/generated/command/entry-header.js';
+import { ReadResult as WireReadResult } from '../proto/generated/command/read-result.js';
+import { ResultBatch as WireResultBatch } from '../proto/generated/command/result-batch.js';
+import { ScanPage as WireScanPage } from '../proto/generated/command/scan-page.js';
 
 /**
  * The result of one command. `CommandResult` in proto/command.fbs defines `status`, `flags` and `count`. Omitted fields
@@ -34,15 +37,12 @@ const EMPTY = new Uint8Array(0);
 export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
   const builder = new Builder(256);
   const results = batch.results ?? [];
-  const data = wire.ResultBatch.createDataVector(
-    builder,
-    Buffer.concat(results.map((result) => result.value ?? EMPTY)),
-  );
-  wire.ResultBatch.startResultsVector(builder, results.length);
+  const data = WireResultBatch.createDataVector(builder, Buffer.concat(results.map((result) => result.value ?? EMPTY)));
+  WireResultBatch.startResultsVector(builder, results.length);
   for (const result of [...results].reverse()) {
     const length = result.valueLength ?? result.value?.length ?? 0;
     const [revision, number] = [BigInt(result.revision ?? 0), BigInt(result.number ?? 0)];
-    wire.CommandResult.createCommandResult(
+    WireCommandResult.createCommandResult(
       builder,
       result.status ?? 0,
       result.flags ?? 0,
@@ -53,14 +53,14 @@ export function buildResultBatch(batch: ResultBatchFields): Uint8Array {
     );
   }
   const resultsVector = builder.endVector();
-  wire.ResultBatch.startResultBatch(builder);
-  wire.ResultBatch.addStatus(builder, batch.status ?? 0);
-  wire.ResultBatch.addFirstRevision(builder, BigInt(batch.firstRevision ?? 0));
-  wire.ResultBatch.addCount(builder, batch.count ?? 0);
-  wire.ResultBatch.addLastSequence(builder, BigInt(batch.lastSequence ?? 0));
-  wire.ResultBatch.addResults(builder, resultsVector);
-  wire.ResultBatch.addData(builder, data);
-  builder.finish(wire.ResultBatch.endResultBatch(builder));
+  WireResultBatch.startResultBatch(builder);
+  WireResultBatch.addStatus(builder, batch.status ?? 0);
+  WireResultBatch.addFirstRevision(builder, BigInt(batch.firstRevision ?? 0));
+  WireResultBatch.addCount(builder, batch.count ?? 0);
+  WireResultBatch.addLastSequence(builder, BigInt(batch.lastSequence ?? 0));
+  WireResultBatch.addResults(builder, resultsVector);
+  WireResultBatch.addData(builder, data);
+  builder.finish(WireResultBatch.endResultBatch(builder));
   return builder.asUint8Array();
 }
 
@@ -101,12 +101,12 @@ function buildEntryVectors(
 
 export function buildReadResult(revision: number, entries: readonly EntryFields[]): Uint8Array {
   const builder = new Builder(256);
-  const [headers, data] = buildEntryVectors(builder, entries, wire.ReadResult.startEntriesVector);
-  wire.ReadResult.startReadResult(builder);
-  wire.ReadResult.addRevision(builder, BigInt(revision));
-  wire.ReadResult.addEntries(builder, headers);
-  wire.ReadResult.addData(builder, data);
-  builder.finish(wire.ReadResult.endReadResult(builder));
+  const [headers, data] = buildEntryVectors(builder, entries, WireReadResult.startEntriesVector);
+  WireReadResult.startReadResult(builder);
+  WireReadResult.addRevision(builder, BigInt(revision));
+  WireReadResult.addEntries(builder, headers);
+  WireReadResult.addData(builder, data);
+  builder.finish(WireReadResult.endReadResult(builder));
   return builder.asUint8Array();
 }
 
@@ -121,13 +121,13 @@ export interface ScanPageFields {
 
 export function buildScanPage(page: ScanPageFields): Uint8Array {
   const builder = new Builder(256);
-  const [headers, data] = buildEntryVectors(builder, page.entries, wire.ScanPage.startEntriesVector);
-  wire.ScanPage.startScanPage(builder);
-  wire.ScanPage.addRevision(builder, BigInt(page.revision));
-  wire.ScanPage.addMore(builder, page.more);
-  wire.ScanPage.addSnapshot(builder, BigInt(page.snapshot));
-  wire.ScanPage.addEntries(builder, headers);
-  wire.ScanPage.addData(builder, data);
-  builder.finish(wire.ScanPage.endScanPage(builder));
+  const [headers, data] = buildEntryVectors(builder, page.entries, WireScanPage.startEntriesVector);
+  WireScanPage.startScanPage(builder);
+  WireScanPage.addRevision(builder, BigInt(page.revision));
+  WireScanPage.addMore(builder, page.more);
+  WireScanPage.addSnapshot(builder, BigInt(page.snapshot));
+  WireScanPage.addEntries(builder, headers);
+  WireScanPage.addData(builder, data);
+  builder.finish(WireScanPage.endScanPage(builder));
   return builder.asUint8Array();
 }

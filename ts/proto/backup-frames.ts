@@ -1,7 +1,10 @@
 // Codecs for the frames that download a backup chunk by chunk, and for those that compact the log on every node.
 import { Builder } from 'flatbuffers';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
-import * as wire from './generated/client.js';
+import { BackupReply as WireBackupReply } from './generated/client/backup-reply.js';
+import { BackupRequest as WireBackupRequest } from './generated/client/backup-request.js';
+import { CompactReply as WireCompactReply } from './generated/client/compact-reply.js';
+import { CompactRequest as WireCompactRequest } from './generated/client/compact-request.js';
 import { malformed, TableReader } from './table-reader.js';
 
 export interface BackupRequest {
@@ -35,12 +38,12 @@ export function encodeBackupRequest(
   group = META_GROUP,
 ): Uint8Array {
   const builder = new Builder(64);
-  wire.BackupRequest.startBackupRequest(builder);
-  wire.BackupRequest.addBackup(builder, BigInt(backupId));
-  wire.BackupRequest.addNode(builder, node);
-  wire.BackupRequest.addChunkIndex(builder, chunkIndex);
-  wire.BackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
-  builder.finish(wire.BackupRequest.endBackupRequest(builder));
+  WireBackupRequest.startBackupRequest(builder);
+  WireBackupRequest.addBackup(builder, BigInt(backupId));
+  WireBackupRequest.addNode(builder, node);
+  WireBackupRequest.addChunkIndex(builder, chunkIndex);
+  WireBackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
+  builder.finish(WireBackupRequest.endBackupRequest(builder));
   return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -51,11 +54,11 @@ export function decodeBackupRequest(body: Uint8Array): BackupRequest {
 
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
   const builder = new Builder(reply.data.length + 64);
-  const data = wire.BackupReply.createDataVector(builder, reply.data);
-  wire.BackupReply.startBackupReply(builder);
-  wire.BackupReply.addNode(builder, reply.node);
-  wire.BackupReply.addData(builder, data);
-  builder.finish(wire.BackupReply.endBackupReply(builder));
+  const data = WireBackupReply.createDataVector(builder, reply.data);
+  WireBackupReply.startBackupReply(builder);
+  WireBackupReply.addNode(builder, reply.node);
+  WireBackupReply.addData(builder, data);
+  builder.finish(WireBackupReply.endBackupReply(builder));
   return encodeFrame(FRAME.backupChunk, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -86,9 +89,9 @@ export interface Compaction {
 /** @param jobId - Identifies the compaction. The client repeats the request with the same id to poll its progress. */
 export function encodeCompactRequest(jobId: number): Uint8Array {
   const builder = new Builder(64);
-  wire.CompactRequest.startCompactRequest(builder);
-  wire.CompactRequest.addJob(builder, BigInt(jobId));
-  builder.finish(wire.CompactRequest.endCompactRequest(builder));
+  WireCompactRequest.startCompactRequest(builder);
+  WireCompactRequest.addJob(builder, BigInt(jobId));
+  builder.finish(WireCompactRequest.endCompactRequest(builder));
   return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -99,9 +102,9 @@ export function decodeCompactRequest(body: Uint8Array): number {
 export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {
   const builder = new Builder(256);
   const json = builder.createString(JSON.stringify(compactions));
-  wire.CompactReply.startCompactReply(builder);
-  wire.CompactReply.addJson(builder, json);
-  builder.finish(wire.CompactReply.endCompactReply(builder));
+  WireCompactReply.startCompactReply(builder);
+  WireCompactReply.addJson(builder, json);
+  builder.finish(WireCompactReply.endCompactReply(builder));
   return encodeFrame(FRAME.compactReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 

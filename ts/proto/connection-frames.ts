@@ -4,7 +4,12 @@
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
-import * as wire from './generated/client.js';
+import { CloseReadSnapshot as WireCloseReadSnapshot } from './generated/client/close-read-snapshot.js';
+import { ErrorReply as WireErrorReply } from './generated/client/error-reply.js';
+import { Hello as WireHello } from './generated/client/hello.js';
+import { Leader as WireLeader } from './generated/client/leader.js';
+import { StatusReply as WireStatusReply } from './generated/client/status-reply.js';
+import { Welcome as WireWelcome } from './generated/client/welcome.js';
 import { TableReader } from './table-reader.js';
 
 const NAME_BYTES_MAX = 256;
@@ -58,13 +63,13 @@ export function encodeHello(hello: Hello): Uint8Array {
   const builder = new Builder(256);
   const cluster = builder.createString(hello.cluster);
   const client = builder.createString(hello.client);
-  wire.Hello.startHello(builder);
-  wire.Hello.addVersionMin(builder, hello.versionMin);
-  wire.Hello.addVersionMax(builder, hello.versionMax);
-  wire.Hello.addFeatures(builder, hello.features);
-  wire.Hello.addCluster(builder, cluster);
-  wire.Hello.addClient(builder, client);
-  builder.finish(wire.Hello.endHello(builder));
+  WireHello.startHello(builder);
+  WireHello.addVersionMin(builder, hello.versionMin);
+  WireHello.addVersionMax(builder, hello.versionMax);
+  WireHello.addFeatures(builder, hello.features);
+  WireHello.addCluster(builder, cluster);
+  WireHello.addClient(builder, client);
+  builder.finish(WireHello.endHello(builder));
   return encodeFrame(FRAME.hello, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -83,18 +88,18 @@ export function encodeWelcome(welcome: Welcome): Uint8Array {
   const builder = new Builder(256);
   const cluster = builder.createString(welcome.cluster);
   const server = builder.createString(welcome.server);
-  wire.Welcome.startWelcome(builder);
-  wire.Welcome.addVersion(builder, welcome.version);
-  wire.Welcome.addFeatures(builder, welcome.features);
-  wire.Welcome.addCluster(builder, cluster);
-  wire.Welcome.addNode(builder, welcome.node);
-  wire.Welcome.addServer(builder, server);
-  wire.Welcome.addKeyBytesMax(builder, welcome.keyBytesMax);
-  wire.Welcome.addValueBytesMax(builder, welcome.valueBytesMax);
-  wire.Welcome.addFrameBytesMax(builder, welcome.frameBytesMax);
-  wire.Welcome.addBatchCommandsMax(builder, welcome.batchCommandsMax);
-  wire.Welcome.addInflightBatchesMax(builder, welcome.inflightBatchesMax);
-  builder.finish(wire.Welcome.endWelcome(builder));
+  WireWelcome.startWelcome(builder);
+  WireWelcome.addVersion(builder, welcome.version);
+  WireWelcome.addFeatures(builder, welcome.features);
+  WireWelcome.addCluster(builder, cluster);
+  WireWelcome.addNode(builder, welcome.node);
+  WireWelcome.addServer(builder, server);
+  WireWelcome.addKeyBytesMax(builder, welcome.keyBytesMax);
+  WireWelcome.addValueBytesMax(builder, welcome.valueBytesMax);
+  WireWelcome.addFrameBytesMax(builder, welcome.frameBytesMax);
+  WireWelcome.addBatchCommandsMax(builder, welcome.batchCommandsMax);
+  WireWelcome.addInflightBatchesMax(builder, welcome.inflightBatchesMax);
+  builder.finish(WireWelcome.endWelcome(builder));
   return encodeFrame(FRAME.welcome, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -119,12 +124,12 @@ export function encodeLeader(leader: Leader, endpoints: string, group: number): 
   const builder = new Builder(256);
   const endpointsOffset = builder.createString(endpoints);
   const address = builder.createString(leader.address);
-  wire.Leader.startLeader(builder);
-  wire.Leader.addNode(builder, leader.id);
-  wire.Leader.addAddress(builder, address);
-  wire.Leader.addEndpoints(builder, endpointsOffset);
-  wire.Leader.addRemoved(builder, leader.removed === true);
-  builder.finish(wire.Leader.endLeader(builder));
+  WireLeader.startLeader(builder);
+  WireLeader.addNode(builder, leader.id);
+  WireLeader.addAddress(builder, address);
+  WireLeader.addEndpoints(builder, endpointsOffset);
+  WireLeader.addRemoved(builder, leader.removed === true);
+  builder.finish(WireLeader.endLeader(builder));
   return encodeFrame(FRAME.leader, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -137,9 +142,9 @@ export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: s
 
 export function encodeCloseReadSnapshot(snapshotId: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
-  wire.CloseReadSnapshot.startCloseReadSnapshot(builder);
-  wire.CloseReadSnapshot.addSnapshot(builder, BigInt(snapshotId));
-  builder.finish(wire.CloseReadSnapshot.endCloseReadSnapshot(builder));
+  WireCloseReadSnapshot.startCloseReadSnapshot(builder);
+  WireCloseReadSnapshot.addSnapshot(builder, BigInt(snapshotId));
+  builder.finish(WireCloseReadSnapshot.endCloseReadSnapshot(builder));
   return encodeFrame(FRAME.closeReadSnapshot, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -154,9 +159,9 @@ export function decodeCloseReadSnapshot(body: Uint8Array): number {
 export function encodeStatusReply(json: string, group: number, requestId: number): Uint8Array {
   const builder = new Builder(json.length + 64);
   const jsonOffset = builder.createString(json);
-  wire.StatusReply.startStatusReply(builder);
-  wire.StatusReply.addJson(builder, jsonOffset);
-  builder.finish(wire.StatusReply.endStatusReply(builder));
+  WireStatusReply.startStatusReply(builder);
+  WireStatusReply.addJson(builder, jsonOffset);
+  builder.finish(WireStatusReply.endStatusReply(builder));
   return encodeFrame(FRAME.statusReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -172,16 +177,16 @@ export function encodeError(error: EraftError, group: number, requestId: number)
   const builder = new Builder(256);
   const message = builder.createString(truncateMessage(error.message));
   const address = builder.createString(error.leader?.address ?? '');
-  wire.ErrorReply.startErrorReply(builder);
-  wire.ErrorReply.addCode(builder, ERRORS[error.code].wire);
-  wire.ErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
-  wire.ErrorReply.addMessage(builder, message);
-  wire.ErrorReply.addLeader(builder, error.leader?.id ?? 0);
-  wire.ErrorReply.addLeaderAddress(builder, address);
-  wire.ErrorReply.addBytes(builder, BigInt(error.bytes ?? 0));
-  wire.ErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
-  wire.ErrorReply.addShard(builder, error.shard ?? 0);
-  builder.finish(wire.ErrorReply.endErrorReply(builder));
+  WireErrorReply.startErrorReply(builder);
+  WireErrorReply.addCode(builder, ERRORS[error.code].wire);
+  WireErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
+  WireErrorReply.addMessage(builder, message);
+  WireErrorReply.addLeader(builder, error.leader?.id ?? 0);
+  WireErrorReply.addLeaderAddress(builder, address);
+  WireErrorReply.addBytes(builder, BigInt(error.bytes ?? 0));
+  WireErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
+  WireErrorReply.addShard(builder, error.shard ?? 0);
+  builder.finish(WireErrorReply.endErrorReply(builder));
   return encodeFrame(FRAME.error, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
