@@ -163,7 +163,20 @@ test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do 
   assertMentions(warnings[0] ?? '', 'ERAFT_DATA_DRI', 'ERAFT_DATA_DIR');
 });
 
-test('every storage, node and server setting has an option with the same default', () => {
+test('every storage, node and server setting that is not internal has an option with the same default', () => {
+  const internal = [
+    'frameBytesMax',
+    'inlineBytesMax',
+    'proposalFramesMax',
+    'readFramesMax',
+    'waitingFramesMax',
+    'inflightMessagesMax',
+    'appendBytesMax',
+    'framesInFlightMax',
+    'pauseBytes',
+    'bufferedBytesMax',
+    'pausedBytesMax',
+  ];
   const byName = new Map(OPTIONS.map((option) => [option.name, option]));
   assert.equal(byName.size, OPTIONS.length, 'option names must be unique');
   for (const [name, value] of Object.entries({
@@ -171,7 +184,8 @@ test('every storage, node and server setting has an option with the same default
     ...DEFAULT_NODE_LIMITS,
     ...DEFAULT_SERVER_LIMITS,
   })) {
-    assert.ok(byName.has(name), name);
+    assert.equal(byName.has(name), !internal.includes(name), name);
+    if (internal.includes(name)) continue;
     // The default of pollMicros depends on the machine.
     if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);
   }

@@ -2,7 +2,7 @@
 // message of the binary WebSocket protocol. A connection is "paused" while the server does not read its requests.
 
 import { assertSetting } from '../base/known-options.js';
-import { KiB, LIMITS, MiB } from '../base/limits.js';
+import { LIMITS, MiB } from '../base/limits.js';
 
 /** The resource limits of a server. Each is a positive integer. Sizes are in bytes. */
 export interface ServerLimits {
@@ -44,12 +44,10 @@ export interface ServerLimits {
    */
   readonly pausedBytesMax: number;
   /**
-   * A paused client must read at least `slowReaderBytes` in each period of this length, or it is disconnected. Default:
+   * A paused client must read at least 64 KiB in each period of this length, or it is disconnected. Default:
    * 30,000 ms.
    */
   readonly slowReaderMs: number;
-  /** The number of bytes that a paused client must read in each `slowReaderMs`. Default: 64 KiB. */
-  readonly slowReaderBytes: number;
   /** The limit on concurrent HTTP requests. Further requests get status 429. Default: 256. */
   readonly httpRequestsMax: number;
   /** The limit on concurrent HTTP scans and snapshot downloads, separate from `httpRequestsMax`. Default: 32. */
@@ -95,7 +93,6 @@ export const DEFAULT_SERVER_LIMITS: ServerLimits = {
   bufferedBytesMax: 64 * MiB,
   pausedBytesMax: 8 * MiB, // two frames of the maximum size
   slowReaderMs: 30_000, // long, because the kernel buffers megabytes and reports progress in large steps
-  slowReaderBytes: 64 * KiB,
   httpRequestsMax: 256,
   httpDownloadsMax: 32,
   httpWatchesMax: 4_096,

@@ -42,7 +42,7 @@ function parseChoice<T extends string>(name: string, value: string, choices: rea
   );
 }
 
-export function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
+function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
   const plan: BenchPlan = {
     workload,
     endpoints: resolveEndpoints(flags, io),

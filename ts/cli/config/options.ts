@@ -4,9 +4,7 @@
 //
 // Terms in the descriptions:
 // - A shard is a key range with its own Raft group. The store is the RocksDB database to which entries are applied.
-// - An apply batch is a set of committed entries that are written to the store together.
-// - A client batch is the operations that a client sends in one message. Option names call it a frame.
-// - A revision is a counter of a shard's writes. A read can wait until a node has reached a given revision.
+// - A frame, in an option name, is the operations that a client sends in one message.
 import { DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS, type NodeLimits } from '../../multiraft/options.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
@@ -281,16 +279,6 @@ export const OPTIONS: readonly ServeOption[] = [
     `How long threads busy-poll before they sleep, provided that recent waits were shorter than this. Trades idle CPU time for lower latency. From 0 (disabled) to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
   ),
   storageOption(
-    'frameBytesMax',
-    byteSize,
-    'Maximum size of one WAL frame, the batch of log records that is written together.',
-  ),
-  storageOption(
-    'inlineBytesMax',
-    bytes(0),
-    'Apply batches below this size may be written to the store on the JavaScript thread. 0 disables this.',
-  ),
-  storageOption(
     'queueBytesMax',
     byteSize,
     'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.',
@@ -322,33 +310,20 @@ export const OPTIONS: readonly ServeOption[] = [
     byteSize,
     'Maximum bytes of pending writes on this node. Further writes fail with ERAFT_OVERLOADED.',
   ),
-  replicationOption(
-    'proposalFramesMax',
-    positiveInteger,
-    'Maximum pending writes on this node, counted in client batches.',
-  ),
-  replicationOption(
-    'readFramesMax',
-    positiveInteger,
-    'Maximum pending reads and scans, counted in client batches. The same number again may wait for a revision, or for a client to read its responses.',
-  ),
   replicationOption('readBytesMax', byteSize, 'Maximum bytes of pending reads and scans.'),
   replicationOption(
     'watchersMax',
     positiveInteger,
     'Maximum watches and lock waiters on this node. A watch counts once for each shard that it covers.',
   ),
-  replicationOption('waitingFramesMax', positiveInteger, 'Maximum requests waiting for a leader to be elected.'),
   replicationOption('waitingBytesMax', byteSize, 'Maximum bytes of requests waiting for a leader to be elected.'),
   replicationOption('forwardFramesMax', positiveInteger, 'Maximum pending requests that were forwarded to the leader.'),
   replicationOption('peerQueueBytesMax', byteSize, 'Maximum bytes queued for sending to one peer.'),
-  replicationOption('inflightMessagesMax', positiveInteger, 'Maximum unacknowledged append messages to one follower.'),
   replicationOption(
     'inflightBytesMax',
     byteSize,
     'Maximum bytes of unacknowledged append messages to one follower, for each shard.',
   ),
-  replicationOption('appendBytesMax', byteSize, 'Maximum log bytes in one append message.'),
   replicationOption('uncommittedBytesMax', byteSize, 'Maximum bytes of uncommitted log entries.'),
   replicationOption(
     'maxLogBytes',
@@ -426,11 +401,6 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum open connections of all kinds. Further connections are closed immediately. A low limit on open files lowers this limit too.',
   ),
   serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
-  serverOption(
-    'framesInFlightMax',
-    positiveInteger,
-    'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.',
-  ),
   serverOption('bytesInFlightMax', byteSize, 'Maximum bytes of pending requests per connection.'),
   serverOption(
     'bytesInFlightTotalMax',
@@ -442,15 +412,11 @@ export const OPTIONS: readonly ServeOption[] = [
     byteSize,
     'Maximum bytes of unread responses across all connections. Above it, only small reads proceed, and connections that are not reading are closed.',
   ),
-  serverOption('pauseBytes', byteSize, 'A connection is paused when its unread responses exceed this size.'),
-  serverOption('bufferedBytesMax', byteSize, 'A connection is closed when its unread responses exceed this size.'),
-  serverOption('pausedBytesMax', byteSize, 'Maximum bytes of requests that are queued for a paused connection.'),
   serverOption(
     'slowReaderMs',
     milliseconds,
-    'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.',
+    'A connection with over 4 MiB of unread responses is closed unless it reads at least 64 KiB in each period of this length.',
   ),
-  serverOption('slowReaderBytes', byteSize, 'See `slowReaderMs`.'),
   serverOption(
     'httpRequestsMax',
     positiveInteger,

@@ -90,7 +90,6 @@ export interface Uws {
   us_socket_local_port(token: unknown): number;
   /** The value of `UwsBehavior.compression` that turns compression off. */
   readonly DISABLED: number;
-  readonly LIBUS_LISTEN_EXCLUSIVE_PORT?: number;
 }
 
 /**

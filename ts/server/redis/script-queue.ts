@@ -47,7 +47,7 @@ interface Batch {
   hasUnknownWork: boolean;
 }
 
-export class ScriptQueue {
+class ScriptQueue {
   readonly #fairShare: FairShare;
   readonly #clock: Clock;
   /** In order of arrival. Each function removes itself and returns true, unless its script has to wait longer. */

@@ -1,8 +1,11 @@
 import type { Clock, Timer } from '../../base/clock.js';
+import { KiB } from '../../base/limits.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { BackendSocket } from '../backends/backend.js';
 import type { ServerLimits } from '../limits.js';
 import type { ResponseMemory } from '../response-memory.js';
+
+const SLOW_READER_BYTES = 64 * KiB;
 
 export interface ResponseWriterDeps {
   readonly limits: ServerLimits;
@@ -125,12 +128,12 @@ export class ResponseWriter {
     this.#startSlowReaderTimer();
   }
 
-  /** Disconnects the client unless it reads at least `slowReaderBytes` every `slowReaderMs`. */
+  /** Disconnects the client unless it reads at least `SLOW_READER_BYTES` every `slowReaderMs`. */
   #startSlowReaderTimer(): void {
-    const { slowReaderMs, slowReaderBytes } = this.#deps.limits;
+    const { slowReaderMs } = this.#deps.limits;
     const deliveredBefore = this.#deliveredBytes;
     this.#slowReaderTimer = this.#deps.clock.after(slowReaderMs, () => {
-      if (this.#deliveredBytes - deliveredBefore >= slowReaderBytes) this.#startSlowReaderTimer();
+      if (this.#deliveredBytes - deliveredBefore >= SLOW_READER_BYTES) this.#startSlowReaderTimer();
       else this.#disconnectSlowClient();
     });
   }
