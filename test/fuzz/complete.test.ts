@@ -11,6 +11,7 @@ import { RUST_TARGETS, TARGETS } from './targets/index.js';
 /** Files and directories that parse bytes or JSON but need no fuzzer, grouped by the reason. */
 const EXEMPT = Object.values({
   'the input was produced by the same process': [
+    'ts/client/transport/web-socket.ts', // Masks outgoing frames. Incoming ones are parsed by message-reader.ts.
     'ts/placement/digest.ts',
     'ts/multiraft/log/proposals.ts',
     'ts/multiraft/storage-responses.ts',
