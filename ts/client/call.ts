@@ -76,11 +76,11 @@ export class PendingCalls {
 
   /**
    * @param clock - A clock whose timers keep the process alive.
-   * @param requestEndOfTurn - Schedules a call to `endTurn` at the end of the current turn.
+   * @param requestEndOfTurn - Schedules a call to `endTurn` at the end of the current turn. Default: calls it at once.
    */
-  constructor(clock: Clock, requestEndOfTurn: () => void) {
+  constructor(clock: Clock, requestEndOfTurn?: () => void) {
     this.#clock = clock;
-    this.#requestEndOfTurn = requestEndOfTurn;
+    this.#requestEndOfTurn = requestEndOfTurn ?? (() => this.endTurn());
   }
 
   get count(): number {

@@ -41,7 +41,7 @@ export interface ChannelListener {
    * Called when requests may be sent: after a connection was established, and after requests were lost while it stayed
    * up.
    */
-  onUp(): void;
+  onUp?(): void;
   /** Called when a node has rejected the credentials. The transport keeps retrying. */
   onAuthFailed?(reason: EraftError): void;
   /**
@@ -50,7 +50,7 @@ export interface ChannelListener {
    */
   onForeignCluster?(reason: EraftError): void;
   /** Called when the transport has closed permanently. */
-  onEnded(reason: EraftError): void;
+  onEnded?(reason: EraftError): void;
 }
 
 /** The frame header stores the request id and the timeout in 32 bits each. */
@@ -101,9 +101,9 @@ export class Channel implements TransportEvents {
     return this.#limits;
   }
 
-  /** The error with which the transport last went down. */
-  get lastDownReason(): EraftError | undefined {
-    return this.#lastDownReason;
+  /** Returns the cause to report if a request times out: why the transport is down, or else its own `lastError`. */
+  causeOfDelay(lastError: EraftError | undefined): EraftError | undefined {
+    return this.#isUp ? lastError : this.#lastDownReason;
   }
 
   /**
@@ -153,7 +153,8 @@ export class Channel implements TransportEvents {
     this.#transport.fail(reason);
   }
 
-  close(): void {
+  close(reason: EraftError): void {
+    for (const listener of this.#listeners) listener.onEnded?.(reason);
     this.#isUp = false;
     this.#handlers.clear();
     this.#transport.close();
@@ -163,7 +164,7 @@ export class Channel implements TransportEvents {
     this.#isUp = true;
     this.#generation++;
     this.#limits = limits;
-    for (const listener of this.#listeners) listener.onUp();
+    for (const listener of this.#listeners) listener.onUp?.();
   }
 
   onDown(reason: EraftError): void {
@@ -178,7 +179,7 @@ export class Channel implements TransportEvents {
     if (requestIds.length === 0) return;
     for (const requestId of requestIds) this.#handlers.remove(requestId)?.onLost(reason);
     // Prompt the listeners to resend the lost requests.
-    if (this.#isUp) for (const listener of this.#listeners) listener.onUp();
+    if (this.#isUp) for (const listener of this.#listeners) listener.onUp?.();
   }
 
   onAuthFailed(reason: EraftError): void {
@@ -191,7 +192,7 @@ export class Channel implements TransportEvents {
 
   onEnded(reason: EraftError): void {
     this.onDown(reason);
-    for (const listener of this.#listeners) listener.onEnded(reason);
+    for (const listener of this.#listeners) listener.onEnded?.(reason);
   }
 
   onFrame(frame: Uint8Array): void {

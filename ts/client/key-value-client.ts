@@ -2,12 +2,11 @@
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
-import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
-import { type AdminDeps, backupStream, compactAllNodes } from './admin/maintenance.js';
+import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
 import { PendingCalls } from './call.js';
 import { Channel } from './channel.js';
@@ -15,13 +14,18 @@ import type { ClientTransport, TransportLimits } from './client-transport.js';
 import { createCodec } from './codec.js';
 import { InflightLimiter } from './flow-control.js';
 import type { CallOptions, Encoding } from './key-value.js';
-import type { PipelineDeps } from './pipeline-deps.js';
+import { ClientLifecycle } from './lifecycle.js';
+import { LockClient } from './lock.js';
 import { CachedReads, type ReadCached } from './reads/cached-reads.js';
 import { ReadRouter } from './reads/router.js';
+import { Scanner } from './reads/scan.js';
 import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
 import { Turn } from './turn.js';
-import { closedError, TypedHandle, type TypedHandleDeps } from './typed-handle.js';
+import { TypedHandle } from './typed-handle.js';
+import { ChangeLogClient } from './watch/change-log.js';
+import { ChangePoller } from './watch/poller.js';
+import { Watcher } from './watch/watch.js';
 import { WriteBacklog } from './writes/batch-queue.js';
 import { WritePipeline, type WritePipelineOwner } from './writes/pipeline.js';
 import { WriteRouter } from './writes/router.js';
@@ -69,6 +73,9 @@ const INITIAL_LIMITS: TransportLimits = {
   inflightBatchesMax: 1,
 };
 
+/** The components with which a subclass adds commands of its own, as the Redis-compatible server does. */
+type ClientExtension = ReturnType<typeof createComponents>['extension'];
+
 /**
  * The common base of `Client` and `Store`. It inherits the KeyValue methods from `TypedHandle`, with keys and values
  * returned as bytes, and adds administration, backups and compaction.
@@ -88,24 +95,22 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * const users = await client.users.list();
    */
   readonly users: Users;
-  readonly #core: ClientCore;
+  readonly #admin: AdminRequests;
+  readonly #extension: ClientExtension;
 
   /** @internal */
   constructor(options: KeyValueClientOptions) {
-    const core = new ClientCore(options);
-    super(core, createCodec('bytes', 'bytes'));
-    this.#core = core;
-    this.cluster = new ClusterAdmin(core);
-    this.users = new UserAdmin(core);
+    const { services, admin, extension } = createComponents(options);
+    super(services, createCodec('bytes', 'bytes'));
+    this.#admin = admin;
+    this.#extension = extension;
+    this.cluster = new ClusterAdmin(admin);
+    this.users = new UserAdmin(admin, options.random);
   }
 
-  /**
-   * Gives a subclass access to the client's internals. The Redis-compatible server uses it to submit Redis commands.
-   *
-   * @internal
-   */
-  protected static depsOf(store: KeyValueClient): TypedHandleDeps {
-    return store.#core;
+  /** @internal */
+  protected static extensionOf(client: KeyValueClient): ClientExtension {
+    return client.#extension;
   }
 
   /**
@@ -124,7 +129,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * await pipeline(Readable.fromWeb(client.backup()), createWriteStream('all.snap'));
    */
   backup(options?: CallOptions): ReadableStream<Uint8Array> {
-    return backupStream(this.#core, options);
+    return backupStream(this.#admin, options);
   }
 
   /**
@@ -136,152 +141,75 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    * for (const { state } of await client.compact()) console.log(state);
    */
   async compact(options?: CallOptions): Promise<readonly Compaction[]> {
-    return await compactAllNodes(this.#core, options);
+    return await compactAllNodes(this.#admin, options);
   }
 }
 
-/**
- * Creates and owns the client's components, and shuts them down on close. `client.as()` returns a handle with other key
- * and value encodings; all such handles share one `ClientCore`.
- */
-class ClientCore implements TypedHandleDeps, AdminDeps {
-  readonly traceSource: TraceSource;
-  /** Sends frames over the transport, and matches responses to requests. */
-  readonly channel: Channel;
-  readonly pending: PendingCalls;
-  readonly shardMap: ClientShardMap;
-  readonly writes: WriteRouter;
-  readonly reads: ReadRouter;
-  /** Serves `get` synchronously from the memory of a node in this process. Undefined for a network client. */
-  readonly cachedReads: CachedReads | undefined;
-  /** Sends the requests that are not batched, such as scan pages and administrative requests. */
-  readonly singleRequests: SingleRequests;
-  /** Schedules `#endTurn`, which sends the calls that were made in one event-loop iteration (a turn) together. */
-  readonly turn: Turn;
-  readonly clock: Clock;
-  readonly timeoutMs: number;
-  readonly keepAliveClock: Clock;
-  readonly random: Random;
-  /**
-   * The random source for session secrets and lock ids. Unlike `random`, it must not default to `Math.random`: if it is
-   * undefined, the operating system's secure generator is used.
-   */
-  readonly secretRandom: Random | undefined;
-  /** Callbacks that end watches and release locks. They run on close, while writes are still accepted. */
-  readonly closeHooks = new Set<() => void>();
-  /** The error for new calls, once the client is closed or its transport has ended. */
-  #closedReason: EraftError | undefined;
-  #closing: Promise<void> | undefined;
+/** Creates the client's components, each after those that it uses, and opens the channel. */
+function createComponents(options: KeyValueClientOptions) {
+  const { traceSource, timeoutMs = CALL_DEFAULTS.timeoutMs, random = Math.random } = options;
+  const { queueCommandsMax = CALL_DEFAULTS.queueCommandsMax, queueBytesMax = CALL_DEFAULTS.queueBytesMax } = options;
+  const { keepAliveClock = systemClock({ keepAlive: true }), clock = systemClock({ keepAlive: false }) } = options;
+  // Secrets and lock ids must not come from `Math.random`. Undefined selects the operating system's secure generator.
+  const secretRandom = options.random;
 
-  constructor(options: KeyValueClientOptions) {
-    this.traceSource = options.traceSource;
-    this.keepAliveClock = options.keepAliveClock ?? systemClock({ keepAlive: true });
-    this.clock = options.clock ?? systemClock({ keepAlive: false });
-    this.random = options.random ?? Math.random;
-    this.secretRandom = options.random;
-    this.timeoutMs = options.timeoutMs ?? CALL_DEFAULTS.timeoutMs;
-    this.channel = new Channel(options.transport, INITIAL_LIMITS);
-    this.pending = new PendingCalls(this.keepAliveClock, () => this.turn.scheduleEnd());
-    this.turn = new Turn(this.clock, () => this.#endTurn());
-    const { channel, pending, turn, clock, timeoutMs } = this;
-    const { random } = this;
-    const deps: PipelineDeps = { channel, pending, turn, clock, timeoutMs, random, secretRandom: options.random };
-    const queueCommandsMax = options.queueCommandsMax ?? CALL_DEFAULTS.queueCommandsMax;
-    const queueBytesMax = options.queueBytesMax ?? CALL_DEFAULTS.queueBytesMax;
-    this.shardMap = new ClientShardMap(deps);
-    const { shardMap, secretRandom } = this;
-    const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
-    const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
-    const inflight = new InflightLimiter(framesMax, /* hasSeveralGroups */ () => shardMap.onlyShard === undefined);
-    const createPipeline = (owner: WritePipelineOwner, shard: Shard): WritePipeline =>
-      new WritePipeline(owner, shard, {
-        channel,
-        pending,
-        turn,
-        backlog,
-        inflight,
-        clock,
-        random,
-        secretRandom,
-        timeoutMs,
-      });
-    this.writes = new WriteRouter({ channel, pending, turn, shardMap, backlog, inflight, createPipeline });
-    this.singleRequests = new SingleRequests(deps);
-    this.reads = new ReadRouter(deps, this.shardMap, this.singleRequests, {
-      queueKeysMax: queueCommandsMax,
-      queueBytesMax,
+  const channel = new Channel(options.transport, INITIAL_LIMITS);
+  const turn = new Turn(clock);
+  const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd());
+  const lifecycle = new ClientLifecycle(channel, pending, keepAliveClock);
+  const shardMap = new ClientShardMap(channel, pending, timeoutMs, clock, random);
+  const singleRequests = new SingleRequests(channel, pending, clock, random);
+
+  const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
+  const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
+  const inflight = new InflightLimiter(framesMax, /* hasSeveralGroups */ () => shardMap.onlyShard === undefined);
+  const createPipeline = (owner: WritePipelineOwner, shard: Shard): WritePipeline =>
+    new WritePipeline(owner, shard, {
+      channel,
+      pending,
+      turn,
+      backlog,
+      inflight,
+      clock,
+      random,
+      secretRandom,
+      timeoutMs,
     });
-    this.cachedReads = options.readCached && new CachedReads(options.readCached);
-    const lifecycleListener = {
-      onUp: () => undefined,
-      onEnded: (reason: EraftError) => this.#end(reason),
-      onAuthFailed: (reason: EraftError) => pending.cancelAll((outcome) => withOutcome(reason, outcome)),
-    };
-    channel.open([this.shardMap, this.writes, this.reads, this.singleRequests, lifecycleListener]);
-  }
+  const writes = new WriteRouter({ channel, pending, turn, shardMap, backlog, inflight, createPipeline });
 
-  #endTurn(): void {
-    this.writes.flush();
-    this.reads.flush();
-    this.cachedReads?.endTurn();
-    this.pending.endTurn();
-  }
+  const readLimits = { queueKeysMax: queueCommandsMax, queueBytesMax };
+  const reads = new ReadRouter(channel, pending, turn, clock, random, shardMap, singleRequests, readLimits);
+  const cachedReads = options.readCached && new CachedReads(options.readCached);
+  const scanner = new Scanner(channel, singleRequests, shardMap, lifecycle, clock, timeoutMs, traceSource);
 
-  assertOpen(): void {
-    if (this.#closedReason !== undefined) throw withOutcome(this.#closedReason, 'not-applied');
-  }
+  const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random);
+  const poller = new ChangePoller(changeLog, shardMap, clock, random);
+  const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
+  const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
+  const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
 
-  /** Rejects all pending and future calls, because the transport has ended permanently. */
-  #end(reason: EraftError): void {
-    this.#closedReason ??= reason;
-    this.pending.cancelAll((outcome) => withOutcome(reason, outcome));
-  }
-
-  close(timeoutMs: number): Promise<void> {
-    this.#closing ??= this.#close(timeoutMs);
-    return this.#closing;
-  }
-
-  /** Waits up to `timeoutMs` for the pending calls, rejects those that remain, and closes the transport. */
-  async #close(timeoutMs: number): Promise<void> {
-    for (const hook of this.closeHooks) hook();
-    this.#closedReason ??= closedError();
-    await new Promise<void>((resolve) => {
-      const timer = this.keepAliveClock.after(timeoutMs, resolve);
-      this.pending.whenIdle(() => {
-        timer.cancel();
-        resolve();
-      });
-    });
-    this.pending.cancelAll((outcome) => closedWhilePendingError(outcome));
-    this.pending.endTurn();
-    this.shardMap.onEnded();
-    this.writes.onEnded();
-    this.reads.onEnded();
-    this.channel.close();
-  }
-}
-
-function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
-  const effect = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
-  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${effect}`, { outcome });
-}
-
-/**
- * Adapts a connection-level error to one call, so that a write that may have been applied is never reported as not
- * applied.
- *
- * @param outcome - 'not-applied' or 'unknown' (may have been applied) for a write; undefined for a read.
- */
-function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
-  // Most error codes imply an outcome. Those marked 'varies' carry the outcome of the individual call.
-  const codeOutcome = ERRORS[error.code].outcome;
-  if (codeOutcome === 'varies')
-    return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
-  if (outcome === 'unknown' && codeOutcome !== 'unknown') {
-    return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was sent and may have been applied: ${error.message}`, {
-      cause: error,
-    });
-  }
-  return error;
+  turn.onEnd(() => {
+    writes.flush();
+    reads.flush();
+    cachedReads?.endTurn();
+    pending.endTurn();
+  });
+  channel.open([shardMap, writes, reads, singleRequests, lifecycle]);
+  return {
+    services: {
+      reads,
+      cachedReads,
+      writes,
+      scanner,
+      watcher,
+      locks,
+      singleRequests,
+      lifecycle,
+      turn,
+      timeoutMs,
+      traceSource,
+    },
+    admin,
+    extension: { writes, shardMap, poller, lifecycle, turn, clock, timeoutMs },
+  };
 }

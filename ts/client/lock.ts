@@ -10,7 +10,7 @@
 //          process; only the fencing token protects against that.
 // Tested:  test/scenarios/locks.test.ts
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
-import type { Timer } from '../base/clock.js';
+import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
 import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
@@ -18,6 +18,7 @@ import { onAbort } from './abort.js';
 import { abortError } from './call.js';
 import { formatKey } from './format-key.js';
 import type { Lock, LockOptions } from './key-value.js';
+import type { ClientLifecycle } from './lifecycle.js';
 import {
   createCommand,
   TIMEOUT_MS_MAX,
@@ -29,14 +30,11 @@ import {
 } from './options.js';
 import { resolveRange } from './range.js';
 import {
+  type ChangeLogClient,
   type ChangePage,
   type CommandResult,
-  fetchChanges,
   isHistoryLost,
   isTransientError,
-  sleepWithJitter,
-  submitCommand,
-  type WatchDeps,
 } from './watch/change-log.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
@@ -62,24 +60,63 @@ const WAITER_POLL = {
   longPoll: true,
 };
 
-/** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
-export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOptions = {}): Promise<Lock> {
-  assertBytes(name, 'name');
-  validateOptionNames('lock', options, OPTION_NAMES);
-  const { ttlMs = TTL_MS.default, value = '' } = options;
-  validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
-  assertBytes(value, 'value');
-  const shouldWait = validateFlag(options.wait ?? true, 'wait');
-  const deadline =
-    deps.clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
-  const signal = validateSignal(options);
-  if (signal?.aborted) throw abortError(signal, 'not-applied');
-  return await new LockRequest(deps, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, shouldWait);
+export class LockClient {
+  readonly #changeLog: ChangeLogClient;
+  readonly #lifecycle: ClientLifecycle;
+  /** Its timers keep the process alive. */
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
+  readonly #secretRandom: Random | undefined;
+
+  constructor(
+    changeLog: ChangeLogClient,
+    lifecycle: ClientLifecycle,
+    keepAliveClock: Clock,
+    timeoutMs: number,
+    secretRandom: Random | undefined,
+  ) {
+    this.#changeLog = changeLog;
+    this.#lifecycle = lifecycle;
+    this.#clock = keepAliveClock;
+    this.#timeoutMs = timeoutMs;
+    this.#secretRandom = secretRandom;
+  }
+
+  /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
+  async acquire(name: Bytes, options: LockOptions = {}): Promise<Lock> {
+    assertBytes(name, 'name');
+    validateOptionNames('lock', options, OPTION_NAMES);
+    const { ttlMs = TTL_MS.default, value = '' } = options;
+    validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
+    assertBytes(value, 'value');
+    const shouldWait = validateFlag(options.wait ?? true, 'wait');
+    const deadline =
+      this.#clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#timeoutMs);
+    const signal = validateSignal(options);
+    if (signal?.aborted) throw abortError(signal, 'not-applied');
+    // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
+    const id = Buffer.concat([generateSessionSecret(this.#secretRandom), generateSessionSecret(this.#secretRandom)]);
+    const request = new LockRequest(
+      this.#changeLog,
+      this.#lifecycle,
+      this.#clock,
+      this.#timeoutMs,
+      id,
+      copyBytes(name),
+      ttlMs,
+      signal,
+    );
+    return await request.acquire(copyBytes(value), deadline, shouldWait);
+  }
 }
 
 /** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
 class LockRequest {
-  readonly #deps: WatchDeps;
+  readonly #changeLog: ChangeLogClient;
+  readonly #lifecycle: ClientLifecycle;
+  /** Its timers keep the process alive. */
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
   readonly #name: Uint8Array;
   readonly #ttlMs: number;
   readonly #id: Uint8Array;
@@ -94,14 +131,25 @@ class LockRequest {
   #timers: readonly Timer[] = [];
   #unlockResult: Promise<unknown> | undefined;
 
-  constructor(deps: WatchDeps, name: Uint8Array, ttlMs: number, signal: AbortSignal | undefined) {
-    this.#deps = deps;
+  constructor(
+    changeLog: ChangeLogClient,
+    lifecycle: ClientLifecycle,
+    keepAliveClock: Clock,
+    timeoutMs: number,
+    id: Uint8Array,
+    name: Uint8Array,
+    ttlMs: number,
+    signal: AbortSignal | undefined,
+  ) {
+    this.#changeLog = changeLog;
+    this.#lifecycle = lifecycle;
+    this.#clock = keepAliveClock;
+    this.#timeoutMs = timeoutMs;
     this.#name = name;
     this.#ttlMs = ttlMs;
-    // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
-    this.#id = Buffer.concat([generateSessionSecret(deps.secretRandom), generateSessionSecret(deps.secretRandom)]);
+    this.#id = id;
     this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
-    deps.closeHooks.add(this.#onClose);
+    this.#lifecycle.addCloseHook(this.#onClose);
   }
 
   async acquire(value: Uint8Array, deadline: number, shouldWait: boolean): Promise<Lock> {
@@ -123,27 +171,26 @@ class LockRequest {
    * counts as a late grant.
    */
   async #waitForGrant(idAndValue: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
-    const { clock } = this.#deps;
     let isTaken = false;
     let lateGrants = 0;
     let lastError: EraftError | undefined;
-    for (let sentAt = clock.now(); sentAt < deadline; sentAt = clock.now()) {
+    for (let sentAt = this.#clock.now(); sentAt < deadline; sentAt = this.#clock.now()) {
       const result = await this.#trySubmit(
         COMMAND.lock,
         idAndValue,
-        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs)),
+        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#timeoutMs)),
       );
       if (EraftError.is(result)) lastError = result;
       else if (result.logEnd !== undefined) {
         isTaken = true;
         if (!shouldWait) break;
         await this.#waitUntilAvailable(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
-      } else if (result.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
+      } else if (result.number > 0 && this.#clock.now() - sentAt < this.#ttlMs / 2) {
         this.#extendValidity(sentAt);
         return result.number;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
         throw this.#unavailableError(
-          `the cluster took ${Math.round(clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
+          `the cluster took ${Math.round(this.#clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
         );
       }
     }
@@ -166,17 +213,14 @@ class LockRequest {
    * token, or zero if the lock is free. That waiter then watches the lock's key, to also see an ordinary delete.
    */
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
-    const { clock, keepAliveClock } = this.#deps;
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
-    // Unlike those of `clock`, the timers of `keepAliveClock` keep the process alive.
-    const timer = keepAliveClock.after(Math.max(1, Math.ceil(deadline - clock.now())), () => waitController.abort());
+    const timer = this.#clock.after(Math.max(1, Math.ceil(deadline - this.#clock.now())), () => waitController.abort());
     const poll = (key: Uint8Array, kind: number, from: number): Promise<ChangePage> =>
-      fetchChanges(
-        this.#deps,
+      this.#changeLog.fetchChanges(
         { ...position, ...resolveRange({ gte: key, lte: key }), ...WAITER_POLL, kinds: 1 << kind, position: from },
         // The request's deadline is a little later than the timer above, so that the timer normally ends the wait.
-        Math.min(deadline + POLL_MS_MAX / 5, clock.now() + POLL_MS_MAX),
+        Math.min(deadline + POLL_MS_MAX / 5, this.#clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
     try {
@@ -203,11 +247,11 @@ class LockRequest {
   async #trySubmit(kind: number, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
     const { signal } = this.#ended;
     try {
-      return await submitCommand(this.#deps, createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
+      return await this.#changeLog.submitCommand(createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
-      await sleepWithJitter(this.#deps, Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)));
+      await this.#changeLog.sleepWithJitter(Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#clock.now()) / 4)));
       return error;
     }
   }
@@ -218,9 +262,8 @@ class LockRequest {
    */
   #extendValidity(sentAt: number): void {
     this.#ended.signal.throwIfAborted();
-    const { clock, keepAliveClock } = this.#deps;
     const scheduleAt = (fraction: number, callback: () => void): Timer =>
-      keepAliveClock.after(Math.max(1, sentAt + fraction * this.#ttlMs - clock.now()), callback);
+      this.#clock.after(Math.max(1, sentAt + fraction * this.#ttlMs - this.#clock.now()), callback);
     this.#validUntil = sentAt + VALID_FRACTION * this.#ttlMs;
     for (const timer of this.#timers) timer.cancel();
     this.#timers = [
@@ -231,7 +274,7 @@ class LockRequest {
 
   async #renew(): Promise<void> {
     for (;;) {
-      const sentAt = this.#deps.clock.now();
+      const sentAt = this.#clock.now();
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
       // `number` is the fencing token, or zero if this request no longer holds the lock.
@@ -252,7 +295,7 @@ class LockRequest {
     const release = (): Promise<void> => this.#end(this.#lostError('was released'));
     const lost = (): AbortSignal => {
       // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.
-      if (this.#deps.clock.now() >= this.#validUntil) this.#expire();
+      if (this.#clock.now() >= this.#validUntil) this.#expire();
       return this.#ended.signal;
     };
     return {
@@ -271,16 +314,13 @@ class LockRequest {
    */
   async #end(reason: unknown): Promise<void> {
     if (!this.#ended.signal.aborted) {
-      const { clock, timeoutMs, closeHooks } = this.#deps;
       for (const timer of this.#timers) timer.cancel();
       this.#removeAbortListener();
-      closeHooks.delete(this.#onClose);
-      const deadline = clock.now() + Math.min(timeoutMs, this.#ttlMs);
-      this.#unlockResult = submitCommand(
-        this.#deps,
-        createCommand(COMMAND.unlock, this.#name, this.#id),
-        deadline,
-      ).catch(() => undefined);
+      this.#lifecycle.removeCloseHook(this.#onClose);
+      const deadline = this.#clock.now() + Math.min(this.#timeoutMs, this.#ttlMs);
+      this.#unlockResult = this.#changeLog
+        .submitCommand(createCommand(COMMAND.unlock, this.#name, this.#id), deadline)
+        .catch(() => undefined);
       // The abort listeners run before the unlock command is sent, because `submitCommand` only queues it until the end
       // of this event-loop iteration.
       this.#ended.abort(reason);

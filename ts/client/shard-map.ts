@@ -6,6 +6,7 @@
 
 import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
+import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
 import {
@@ -16,9 +17,8 @@ import {
   type ShardMap,
   shardIndexOf,
 } from '../proto/shard-map.js';
-import { abortError, Call } from './call.js';
-import type { ChannelListener, ResponseHandler } from './channel.js';
-import type { PipelineDeps } from './pipeline-deps.js';
+import { abortError, Call, type PendingCalls } from './call.js';
+import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
 import { EMPTY_RANGE, type Range } from './range.js';
 import { readTimeoutError } from './reads/call.js';
 
@@ -41,22 +41,26 @@ const UNBOUNDED = new Uint8Array(0);
  */
 export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly responseKind = FRAME.shardMap;
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #timeoutMs: number;
   readonly #backoff: Backoff;
   readonly #listeners: (() => void)[] = [];
   #map = INITIAL_SHARD_MAP;
   #onlyShard: Shard | undefined = shardAt(INITIAL_SHARD_MAP, 0);
   /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
   #staleShards: Shard[] = [];
-  readonly #waiters = new Set<RefreshWaiter>();
+  readonly #waiters = new Map<Call, { shard: Shard; resolve(): void }>();
   #isFetching = false;
   #lastError: EraftError | undefined;
 
-  constructor(deps: PipelineDeps) {
-    this.#deps = deps;
+  constructor(channel: Channel, pending: PendingCalls, timeoutMs: number, clock: Clock, random: Random) {
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#timeoutMs = timeoutMs;
     // Retry quickly: writes are blocked in the meantime, and a node has the new map almost immediately after it rejects
     // a stale route.
-    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 2, maxMs: 500 });
+    this.#backoff = new Backoff(clock, random, { initialMs: 2, maxMs: 500 });
   }
 
   /** The only shard, or undefined if the map has several. */
@@ -119,23 +123,14 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         resolve();
         return;
       }
-      const timeoutError = (): EraftError => readTimeoutError(description, this.#timeoutCause);
-      const waiter = new RefreshWaiter(deadline, reject, {
-        shard,
-        resolve,
-        timeoutError,
-        unregister: () => this.#waiters.delete(waiter),
-      });
-      this.#waiters.add(waiter);
-      this.#deps.pending.add(waiter, signal);
+      const timeoutError = (): EraftError => readTimeoutError(description, this.#channel.causeOfDelay(this.#lastError));
+      const waiter = new RefreshWaiter(deadline, reject, this.#waiters, timeoutError);
+      this.#waiters.set(waiter, { shard, resolve });
+      this.#pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
       // fetch is retried only while calls are pending, and `waiter` was not pending yet, so fetch again.
       this.refreshIfStale();
     });
-  }
-
-  get #timeoutCause(): EraftError | undefined {
-    return this.#deps.channel.isUp ? this.#lastError : this.#deps.channel.lastDownReason;
   }
 
   /** Fetches the map if a shard is stale. The fetch is repeated while a shard is stale and calls are pending. */
@@ -145,11 +140,16 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   /** Fetches the map once, even if no shard is known to be stale. */
   refresh(): void {
-    const { channel, timeoutMs } = this.#deps;
-    if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
+    if (this.#isFetching || this.#backoff.isWaiting || !this.#channel.isUp) return;
     this.#isFetching = true;
     // The meta group stores the cluster's metadata. `send` fills in the request id and the timeout.
-    channel.send(encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0), FRAME.shards, META_GROUP, timeoutMs, this);
+    this.#channel.send(
+      encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0),
+      FRAME.shards,
+      META_GROUP,
+      this.#timeoutMs,
+      this,
+    );
   }
 
   onResponse(body: Uint8Array): void {
@@ -175,25 +175,25 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#staleShards = this.#staleShards.filter((shard) => this.isCurrent(shard));
     this.#backoff.reset();
     for (const listener of this.#listeners) listener();
-    for (const waiter of this.#waiters) {
-      if (this.isStale(waiter.context.shard)) continue;
+    for (const [waiter, { shard, resolve }] of this.#waiters) {
+      if (this.isStale(shard)) continue;
       this.#waiters.delete(waiter);
       // `settle` stops tracking the call, and returns false if it was already rejected.
-      if (this.#deps.pending.settle(waiter)) waiter.context.resolve();
+      if (this.#pending.settle(waiter)) resolve();
     }
   }
 
   /** Schedules another fetch if a shard is still stale. The responding node may not have learned of the split yet. */
   #retryIfStale(): void {
     this.#isFetching = false;
-    if (this.#staleShards.length > 0 && this.#deps.pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
+    if (this.#staleShards.length > 0 && this.#pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
     else this.#backoff.reset();
   }
 
   /** Called when the channel can send requests again. */
   onUp(): void {
     this.#backoff.reset();
-    if (this.#deps.pending.count > 0) this.refreshIfStale();
+    if (this.#pending.count > 0) this.refreshIfStale();
   }
 
   onEnded(): void {
@@ -201,29 +201,25 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 }
 
-interface RefreshWaiterContext {
-  readonly shard: Shard;
-  resolve(): void;
-  timeoutError(): EraftError;
-  unregister(): void;
-}
-
 /** A scan that hit a stale route and waits for a newer shard map. */
 class RefreshWaiter extends Call {
-  readonly context: RefreshWaiterContext;
+  readonly #waiters: Map<Call, unknown>;
+  readonly timeoutError: () => EraftError;
 
-  constructor(deadline: number, reject: (error: unknown) => void, context: RefreshWaiterContext) {
+  constructor(
+    deadline: number,
+    reject: (error: unknown) => void,
+    waiters: Map<Call, unknown>,
+    timeoutError: () => EraftError,
+  ) {
     super(deadline, reject);
-    this.context = context;
+    this.#waiters = waiters;
+    this.timeoutError = timeoutError;
   }
 
   /** Called when the wait times out or is cancelled. */
   withdraw(): undefined {
-    this.context.unregister();
-  }
-
-  timeoutError(): EraftError {
-    return this.context.timeoutError();
+    this.#waiters.delete(this);
   }
 }
 

@@ -2,11 +2,11 @@
 // repeat, so they are retried until they get a response or time out.
 
 import { Backoff } from '../base/backoff.js';
+import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
-import { abortError, Call } from './call.js';
-import { type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
-import type { PipelineDeps } from './pipeline-deps.js';
+import { abortError, Call, type PendingCalls } from './call.js';
+import { type Channel, type ChannelListener, isNodeFailure, type ResponseHandler } from './channel.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
 export interface SingleRequestOptions<T> {
@@ -28,9 +28,9 @@ export interface SingleRequestOptions<T> {
   /**
    * If set, the request may be sent only on the connection with this number (`Channel.generation`). A scan sets it,
    * because it reads from a snapshot that the node keeps only for that connection. After a reconnect, the request fails
-   * with ERAFT_SNAPSHOT_LOST.
+   * with ERAFT_SNAPSHOT_LOST. Other requests are resent.
    */
-  readonly generation: number | undefined;
+  readonly generation?: number | undefined;
   /** An error code that is passed to the caller instead of being retried. */
   readonly noRetryCode?: EraftError['code'] | undefined;
   /** Decodes the response. @throws ERAFT_BAD_REQUEST if it is malformed. */
@@ -40,13 +40,15 @@ export interface SingleRequestOptions<T> {
 }
 
 /**
- * One unbatched request, with its retry state. `Call` provides the deadline and `isSettled`. `deps.pending` tracks the
+ * One unbatched request, with its retry state. `Call` provides the deadline and `isSettled`. `pending` tracks the
  * client's unsettled calls, and rejects them when they time out or are aborted.
  */
 class SingleRequest<T> extends Call implements ResponseHandler {
   readonly responseKind: number;
   readonly options: SingleRequestOptions<T>;
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #clock: Clock;
   readonly #backoff: Backoff;
   readonly #resolve: (value: T) => void;
   #lastError: EraftError | undefined;
@@ -55,28 +57,32 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   isInFlight = false;
 
   constructor(
-    deps: PipelineDeps,
+    channel: Channel,
+    pending: PendingCalls,
+    clock: Clock,
+    backoff: Backoff,
     options: SingleRequestOptions<T>,
     resolve: (value: T) => void,
     reject: (error: unknown) => void,
   ) {
     super(options.deadline, reject);
-    this.#deps = deps;
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#clock = clock;
     this.options = options;
     this.responseKind = options.responseKind;
     this.#resolve = resolve;
-    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
+    this.#backoff = backoff;
   }
 
   send(): void {
-    const { channel, pending, clock } = this.#deps;
-    if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
+    if (this.isSettled || this.isInFlight || !this.#channel.isUp || this.#backoff.isWaiting) return;
     const { generation, frame, kind, group = META_GROUP, neighbor, deadline } = this.options;
-    if (generation !== undefined && generation !== channel.generation) {
-      pending.reject(this, snapshotLost());
+    if (generation !== undefined && generation !== this.#channel.generation) {
+      this.#pending.reject(this, snapshotLost());
     } else {
       this.isInFlight = true;
-      this.#requestId = channel.send(frame, kind, group, deadline - clock.now(), this, neighbor);
+      this.#requestId = this.#channel.send(frame, kind, group, deadline - this.#clock.now(), this, neighbor);
     }
   }
 
@@ -90,7 +96,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     const value = this.options.decode(body);
     this.isInFlight = false;
     // `settle` stops tracking the call, and returns false if it was already rejected.
-    if (this.#deps.pending.settle(this)) this.#resolve(value);
+    if (this.#pending.settle(this)) this.#resolve(value);
     else this.options.discard?.(value);
   }
 
@@ -98,18 +104,18 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     this.isInFlight = false;
     this.#lastError = error;
     if (!isRetryableRead(error) || error.code === this.options.noRetryCode) {
-      this.#deps.pending.reject(this, error);
+      this.#pending.reject(this, error);
       return;
     }
     // Disconnect from a failed node, so that the retry can go to another one.
-    if (isNodeFailure(error)) this.#deps.channel.fail(error);
+    if (isNodeFailure(error)) this.#channel.fail(error);
     this.#backoff.wait(() => this.send());
   }
 
   /** Called if the connection was lost before the response arrived. `resume` resends the request later. */
   onLost(): void {
     this.isInFlight = false;
-    if (this.options.generation !== undefined) this.#deps.pending.reject(this, snapshotLost());
+    if (this.options.generation !== undefined) this.#pending.reject(this, snapshotLost());
   }
 
   /**
@@ -119,23 +125,28 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   withdraw(): undefined {
     this.#backoff.cancel();
     const { kind, group = META_GROUP } = this.options;
-    if (kind === FRAME.watch && this.isInFlight) this.#deps.channel.cancelWatch(group, this.#requestId);
+    if (kind === FRAME.watch && this.isInFlight) this.#channel.cancelWatch(group, this.#requestId);
     return undefined;
   }
 
   timeoutError(): EraftError {
-    const { channel } = this.#deps;
-    return readTimeoutError(this.options.description, channel.isUp ? this.#lastError : channel.lastDownReason);
+    return readTimeoutError(this.options.description, this.#channel.causeOfDelay(this.#lastError));
   }
 }
 
 /** Sends unbatched requests, and resends the pending ones after a reconnect. */
 export class SingleRequests implements ChannelListener {
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #clock: Clock;
+  readonly #random: Random;
   readonly #requests = new Set<SingleRequest<unknown>>();
 
-  constructor(deps: PipelineDeps) {
-    this.#deps = deps;
+  constructor(channel: Channel, pending: PendingCalls, clock: Clock, random: Random) {
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#clock = clock;
+    this.#random = random;
   }
 
   /** Sends a request immediately rather than at the end of the event-loop turn, because there is nothing to batch. */
@@ -143,9 +154,10 @@ export class SingleRequests implements ChannelListener {
     let request: SingleRequest<T> | undefined;
     const response = new Promise<T>((resolve, reject) => {
       if (options.signal?.aborted) throw abortError(options.signal, /* write outcome */ undefined);
-      request = new SingleRequest(this.#deps, options, resolve, reject);
+      const backoff = new Backoff(this.#clock, this.#random, { initialMs: 10, maxMs: 500 });
+      request = new SingleRequest(this.#channel, this.#pending, this.#clock, backoff, options, resolve, reject);
       this.#requests.add(request as SingleRequest<unknown>);
-      this.#deps.pending.add(request, options.signal);
+      this.#pending.add(request, options.signal);
       request.send();
     });
     return response.finally(() => this.#requests.delete(request as SingleRequest<unknown>));
@@ -162,12 +174,8 @@ export class SingleRequests implements ChannelListener {
    */
   onForeignCluster(reason: EraftError): void {
     for (const request of this.#requests) {
-      if (request.options.kind === FRAME.watch) this.#deps.pending.reject(request, reason);
+      if (request.options.kind === FRAME.watch) this.#pending.reject(request, reason);
     }
-  }
-
-  onEnded(): void {
-    // The transport has closed permanently. Nothing to do: the client itself rejects all pending calls.
   }
 }
 

@@ -1,18 +1,21 @@
-// Runs a callback at the end of a turn (one iteration of the event loop), so that all calls made during the turn are
+// Runs callbacks at the end of a turn (one iteration of the event loop), so that all calls made during the turn are
 // sent together.
 import type { Clock } from '../base/clock.js';
 
 export class Turn {
   readonly #clock: Clock;
-  readonly #onEnd: () => void;
+  readonly #listeners: (() => void)[] = [];
   /** The cached time, or NaN if the clock has not been read since `scheduleEnd`. */
   #now = Number.NaN;
   #scheduled = false;
 
-  /** @param onEnd - Called once at the end of every turn in which `scheduleEnd` was called. */
-  constructor(clock: Clock, onEnd: () => void) {
+  constructor(clock: Clock) {
     this.#clock = clock;
-    this.#onEnd = onEnd;
+  }
+
+  /** Adds a listener. Listeners run in order, once at the end of every turn in which `scheduleEnd` was called. */
+  onEnd(listener: () => void): void {
+    this.#listeners.push(listener);
   }
 
   /**
@@ -25,14 +28,14 @@ export class Turn {
     return this.#now;
   }
 
-  /** Schedules `onEnd` for the end of this turn. Idempotent within a turn. */
+  /** Schedules the listeners for the end of this turn. Idempotent within a turn. */
   scheduleEnd(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
     this.#now = Number.NaN;
     this.#clock.endOfTurn(() => {
       this.#scheduled = false;
-      this.#onEnd();
+      for (const listener of this.#listeners) listener();
     });
   }
 }

@@ -2,15 +2,13 @@
 // which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
 import { assertBytes, type Bytes } from '../base/bytes.js';
-import type { Clock } from '../base/clock.js';
-import { EraftError } from '../base/errors.js';
-import { traced } from '../base/tracing.js';
+import { type TraceSource, traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
-import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from '../proto/frame.js';
+import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
-import { abortError, type PendingCalls } from './call.js';
+import { abortError } from './call.js';
 import { type Codec, createCodec } from './codec.js';
 import type {
   CallOptions,
@@ -34,7 +32,8 @@ import type {
   WriteOptions,
   WriteResult,
 } from './key-value.js';
-import { acquireLock } from './lock.js';
+import type { ClientLifecycle } from './lifecycle.js';
+import type { LockClient } from './lock.js';
 import type { Command } from './options.js';
 import {
   assertOptionsObject,
@@ -58,10 +57,10 @@ import { resolveRange, validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
-import { createScan, openSnapshot } from './reads/scan.js';
+import type { Scanner } from './reads/scan.js';
+import type { SingleRequests } from './single-request.js';
 import type { Turn } from './turn.js';
-import type { WatchDeps } from './watch/change-log.js';
-import { createWatch } from './watch/watch.js';
+import type { Watcher } from './watch/watch.js';
 import {
   APPEND_DECODER,
   deleteRangeDecoderFor,
@@ -74,16 +73,22 @@ import {
   WriteCall,
 } from './writes/call.js';
 import { RangeDeletion } from './writes/range-deletion.js';
+import type { WriteRouter } from './writes/router.js';
 
-/** The components that a store shares with the `TypedHandle`s that its `as()` method returns. */
-export interface TypedHandleDeps extends WatchDeps {
+/** What the methods of a handle delegate to. A store shares these with the handles that its `as()` method returns. */
+export interface KeyValueServices {
   readonly reads: ReadRouter;
+  /** Serves `get` synchronously from the memory of a node in this process. Undefined for a network client. */
   readonly cachedReads: CachedReads | undefined;
-  readonly pending: PendingCalls;
-  /** The current event-loop iteration. Its `now()` caches the time. */
+  readonly locks: LockClient;
+  readonly writes: WriteRouter;
+  readonly scanner: Scanner;
+  readonly watcher: Watcher;
+  readonly singleRequests: SingleRequests;
+  readonly lifecycle: ClientLifecycle;
   readonly turn: Turn;
-  readonly clock: Clock;
-  close(timeoutMs: number): Promise<void>;
+  readonly timeoutMs: number;
+  readonly traceSource: TraceSource;
 }
 
 /** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
@@ -101,12 +106,12 @@ const createPromise = <T>(executor: Executor<T>): Promise<T> => new Promise(exec
 
 /** A store with a fixed choice of key and value encodings. `as()` creates further handles on the same store. */
 export class TypedHandle<K, V> implements KeyValue<K, V> {
-  readonly #deps: TypedHandleDeps;
+  readonly #services: KeyValueServices;
   readonly #codec: Codec<K, V>;
 
   /** @internal */
-  constructor(deps: TypedHandleDeps, codec: Codec<K, V>) {
-    this.#deps = deps;
+  constructor(services: KeyValueServices, codec: Codec<K, V>) {
+    this.#services = services;
     this.#codec = codec;
   }
 
@@ -115,7 +120,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
    * method throws synchronously.
    */
   #runTraced<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
-    return traced(this.#deps.traceSource, operation, key, createPromise<T>, executor);
+    return traced(this.#services.traceSource, operation, key, createPromise<T>, executor);
   }
 
   // Reads.
@@ -141,7 +146,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
         this.#getSignalOrThrowIfAborted(options);
         resolveReadMode(options);
-        this.#deps.assertOpen();
+        this.#services.lifecycle.assertOpen();
         resolve([]);
         return;
       }
@@ -150,15 +155,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   scan(options?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
-    return createScan(this.#deps, this.#codec, options);
+    return this.#services.scanner.scan(this.#codec, options);
   }
 
   snapshot(options?: SnapshotOptions): Promise<Snapshot<Entry<K, V>>> {
-    return openSnapshot(this.#deps, this.#codec, options);
+    return this.#services.scanner.openSnapshot(this.#codec, options);
   }
 
   watch(options?: WatchOptions): Watch<K, V> {
-    return createWatch(this.#deps, this.#codec, options);
+    return this.#services.watcher.watch(this.#codec, options);
   }
 
   #read(
@@ -201,12 +206,12 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     // Even a stale read (one that any replica may serve) must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
-    this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
+    this.#services.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 
   /** Resolves a `get` from the memory of a node in this process. Returns false if that is not possible. */
   #tryCachedRead(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
-    const { cachedReads } = this.#deps;
+    const { cachedReads } = this.#services;
     // Null means a cache miss, and undefined means that the key does not exist.
     const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
     if (value !== null) resolve((value && this.#codec.value(value)) as never);
@@ -237,14 +242,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       assertBytes(suffix, 'suffix');
       validateWriteOptions('append', options);
-      this.#write(
-        resolve,
-        reject,
-        APPEND_DECODER,
-        NO_RESULT_KEYS,
-        [buildCommand(COMMAND.append, NO_FLAGS, key, suffix)],
-        options,
-      );
+      const commands = [buildCommand(COMMAND.append, NO_FLAGS, key, suffix)];
+      this.#write(resolve, reject, APPEND_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
@@ -254,14 +253,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
       validateWriteOptions('increment', options);
-      this.#write(
-        resolve,
-        reject,
-        INCREMENT_DECODER,
-        NO_RESULT_KEYS,
-        [incrementCommand(key, by, validateTtl(options))],
-        options,
-      );
+      const commands = [incrementCommand(key, by, validateTtl(options))];
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
@@ -270,14 +263,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
-      this.#write(
-        resolve,
-        reject,
-        TOUCH_DECODER,
-        NO_RESULT_KEYS,
-        [buildCommand(COMMAND.touch, NO_FLAGS, key, NO_BYTES, ttlMs ?? NO_TTL)],
-        options,
-      );
+      const commands = [buildCommand(COMMAND.touch, NO_FLAGS, key, NO_BYTES, ttlMs ?? NO_TTL)];
+      this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
@@ -297,7 +284,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
         validateFlag(options.reverse, 'reverse'),
-        validateTimeout(options.timeoutMs, this.#deps.timeoutMs),
+        validateTimeout(options.timeoutMs, this.#services.timeoutMs),
       );
       // No commands are passed, because `deletion` produces one for each step.
       this.#write(resolve, reject, deleteRangeDecoderFor(deletion), NO_RESULT_KEYS, [], options);
@@ -315,14 +302,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       validateWriteOptions('compareAndSwap', options);
       const put = buildCommand(COMMAND.put, NO_FLAGS, condition.key, value, validateTtl(options));
       const resultKeys = [this.#codec.fromCallerKey(condition.key)];
-      this.#write(
-        resolve,
-        reject,
-        TRANSACT_DECODER,
-        resultKeys,
-        [transactCommand(/* partCount */ 2), condition, put],
-        options,
-      );
+      const commands = [transactCommand(/* partCount */ 2), condition, put];
+      this.#write(resolve, reject, TRANSACT_DECODER, resultKeys, commands, options);
     });
   }
 
@@ -336,19 +317,13 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       if (options?.when !== undefined && !Array.isArray(options.when))
         throw new TypeError('when must be an array of conditions');
       const conditions = (options?.when ?? []).map(conditionCommand);
-      const commands = [...conditions, ...operations.map(operationCommand)];
-      if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
+      const parts = [...conditions, ...operations.map(operationCommand)];
+      if (parts.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
       const resultKeys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
       // The transaction header stores the count in 16 bits. Clamping is safe, because a larger transaction is rejected
       // for having too many commands.
-      this.#write(
-        resolve,
-        reject,
-        TRANSACT_DECODER,
-        resultKeys,
-        [transactCommand(Math.min(commands.length, 0xffff)), ...commands],
-        options,
-      );
+      const commands = [transactCommand(Math.min(parts.length, 0xffff)), ...parts];
+      this.#write(resolve, reject, TRANSACT_DECODER, resultKeys, commands, options);
     });
   }
 
@@ -360,15 +335,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
    * @internal
    */
   protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
+    const commands = [buildCommand(COMMAND.journal, NO_FLAGS, key, value)];
     return new Promise((resolve, reject) =>
-      this.#write(
-        resolve,
-        reject,
-        INCREMENT_DECODER,
-        NO_RESULT_KEYS,
-        [buildCommand(COMMAND.journal, NO_FLAGS, key, value)],
-        options,
-      ),
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_RESULT_KEYS, commands, options),
     );
   }
 
@@ -399,15 +368,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: CallOptions | undefined,
   ): void {
     const signal = this.#getSignalOrThrowIfAborted(options);
-    const call = new WriteCall(
-      this.#assertOpenAndGetDeadline(options),
-      resolve,
-      reject,
-      decoder,
-      this.#codec,
-      resultKeys,
-    );
-    this.#deps.writes.submit(call, commands, signal);
+    const deadline = this.#assertOpenAndGetDeadline(options);
+    const call = new WriteCall(deadline, resolve, reject, decoder, this.#codec, resultKeys);
+    this.#services.writes.submit(call, commands, signal);
   }
 
   #getSignalOrThrowIfAborted(options: CallOptions | undefined): AbortSignal | undefined {
@@ -418,14 +381,14 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   #assertOpenAndGetDeadline(options: CallOptions | undefined): number {
-    this.#deps.assertOpen();
-    return this.#deps.turn.now() + validateTimeout(options?.timeoutMs, this.#deps.timeoutMs);
+    this.#services.lifecycle.assertOpen();
+    return this.#services.turn.now() + validateTimeout(options?.timeoutMs, this.#services.timeoutMs);
   }
 
   // Locks, status and closing.
 
   lock(name: Bytes, options?: LockOptions): Promise<Lock> {
-    return traced(this.#deps.traceSource, 'lock', name, () => acquireLock(this.#deps, name, options));
+    return traced(this.#services.traceSource, 'lock', name, () => this.#services.locks.acquire(name, options));
   }
 
   async holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
@@ -437,33 +400,27 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     key: KeyEncoding,
     value: ValueEncoding,
   ): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
-    return new TypedHandle(this.#deps, createCodec(key, value));
+    return new TypedHandle(this.#services, createCodec(key, value));
   }
 
   async status(options?: CallOptions): Promise<ClusterStatus> {
     validateOptionNames('status', options, CALL_OPTION_NAMES);
     const signal = this.#getSignalOrThrowIfAborted(options);
     const deadline = this.#assertOpenAndGetDeadline(options);
-    const frame = new Uint8Array(FRAME_HEADER_BYTES);
-    // The meta group stores the cluster's metadata. The request id and the timeout are filled in when the frame is
-    // sent.
-    writeFrameHeader(frame, /* offset */ 0, FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0);
-    return await this.#deps.singleRequests.send({
-      frame,
+    return await this.#services.singleRequests.send({
+      frame: new Uint8Array(FRAME_HEADER_BYTES), // The channel fills in the header.
       kind: FRAME.status,
       responseKind: FRAME.statusReply,
       description: 'the status request',
       deadline,
       signal,
-      // The request is not tied to one connection, so it survives a reconnect.
-      generation: undefined,
       decode: (body) => parseClusterStatus(decodeStatusReply(body)),
     });
   }
 
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
     assertOptionsObject(options);
-    await this.#deps.close(validateTimeout(options?.timeoutMs, this.#deps.timeoutMs));
+    await this.#services.lifecycle.close(validateTimeout(options?.timeoutMs, this.#services.timeoutMs));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -477,9 +434,4 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
  */
 function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number = 0): Command {
   return { kind, flags, parts: 0, key, value, number };
-}
-
-/** Creates the error for calls that are made after the client or store was closed. */
-export function closedError(): EraftError {
-  return new EraftError('ERAFT_CLOSED', 'the client or store is closed: open a new one', { outcome: 'not-applied' });
 }

@@ -46,8 +46,7 @@ export class ApplyWaiters {
   /** @param clock - A clock whose timers keep the process alive. */
   constructor(clock: Clock, hasApplied: (position: number) => boolean) {
     this.#hasApplied = hasApplied;
-    // `PendingCalls` can defer its timer updates to the end of an event-loop turn. Here it runs immediately.
-    this.#pending = new PendingCalls(clock, () => this.#pending.endTurn());
+    this.#pending = new PendingCalls(clock);
   }
 
   /** Calls `callback` synchronously once the state machine has applied `position`, and resolves with its result. */

@@ -54,7 +54,8 @@ export class Proposer {
     this.#waiters = waiters;
     this.#proposerId = proposerId;
     this.#onSent = onSent;
-    this.#turn = new Turn(clock, () => this.flush());
+    this.#turn = new Turn(clock);
+    this.#turn.onEnd(() => this.flush());
   }
 
   /** @throws ERAFT_VALUE_TOO_LARGE, ERAFT_OVERLOADED */

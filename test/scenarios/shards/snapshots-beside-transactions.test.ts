@@ -4,8 +4,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { SnapshotOptions } from '../../../ts/client/key-value.js';
-import { KeyValueClient } from '../../../ts/client/key-value-client.js';
-import { CrossShardSnapshotHandle } from '../../../ts/client/reads/cross-shard-snapshot.js';
 import type { Store } from '../../simulation/workload.js';
 import {
   backupValues,
@@ -20,12 +18,6 @@ import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const ROUND_TRIP_MS = 100;
 const ACCOUNTS = [...'abcdefghijkl'];
-
-class ClientInternals extends KeyValueClient {
-  static of(client: KeyValueClient) {
-    return KeyValueClient.depsOf(client);
-  }
-}
 
 const sumOf = (values: readonly unknown[]): number => values.map(Number).reduce((a, b) => a + b);
 
@@ -133,12 +125,9 @@ test('a snapshot is consistent with transactions whose coordinator has none of i
 
 test('a snapshot of one shard pauses no writes, unless a transaction has locked keys in it', async () => {
   await using harness = await openThreeShards(3804);
-  const { channel, singleRequests } = ClientInternals.of(harness.client);
   const pinCount = countSnapshotSteps(harness, 'pin');
   const takeSnapshot = async (): Promise<void> => {
-    const ranges = [{ first: Buffer.from('1'), end: Buffer.from('2') }];
-    const options = { ranges, isShortLived: false, deadline: Number.POSITIVE_INFINITY, signal: undefined };
-    (await CrossShardSnapshotHandle.open(channel, singleRequests, options)).close();
+    (await harness.client.snapshot({ gte: '1', lt: '2', timeoutMs: 60_000 })).close();
   };
   await harness.runUntilDone(takeSnapshot());
   assert.equal(pinCount(), 0);

@@ -29,7 +29,7 @@ import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
-import { type AdminDeps, createAdminSender } from './maintenance.js';
+import type { AdminRequests } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
@@ -49,8 +49,8 @@ export type LeadOptions = CallOptions & {
 /** Options for a change that may reduce fault tolerance. */
 export type ChangeOptions = CallOptions & {
   /**
-   * Makes the change even if the cluster or a shard then survives fewer node failures, or no longer survives the loss of
-   * a machine or a zone. Otherwise such a change is rejected with `ERAFT_NEEDS_FORCE`. Default: false.
+   * Makes the change even if the cluster or a shard then survives fewer node failures, or no longer survives the loss
+   * of a machine or a zone. Otherwise such a change is rejected with `ERAFT_NEEDS_FORCE`. Default: false.
    */
   readonly force?: boolean | undefined;
 };
@@ -138,8 +138,8 @@ export interface Cluster {
   /**
    * Splits the shard that contains `key` in two. Shards cannot be merged again.
    *
-   * The new shard has the default number of replicas. That is three after the first split, even if more nodes vote, until
-   * you call `setReplicas`.
+   * The new shard has the default number of replicas. That is three after the first split, even if more nodes vote,
+   * until you call `setReplicas`.
    *
    * @param key - The first key of the new shard; 1 to 4,096 bytes.
    * @param options.force - Needed if the split reduces fault tolerance, as the first split of five voters does.
@@ -240,10 +240,10 @@ export interface Cluster {
 
 /** Implements {@link Cluster} by sending membership and placement requests. */
 export class ClusterAdmin implements Cluster {
-  readonly #deps: AdminDeps;
+  readonly #requests: AdminRequests;
 
-  constructor(deps: AdminDeps) {
-    this.#deps = deps;
+  constructor(requests: AdminRequests) {
+    this.#requests = requests;
   }
 
   async nodes(options?: CallOptions): Promise<readonly NodeInfo[]> {
@@ -350,7 +350,7 @@ export class ClusterAdmin implements Cluster {
     validateOptionNames('check', options, ['shard', ...CALL_OPTION_NAMES]);
     const { shard, ...callOptions } = options ?? {};
     if (shard !== undefined) validatePositiveInteger(shard, 'shard');
-    return await checkShards(this.#deps, shard, callOptions);
+    return await checkShards(this.#requests, shard, callOptions);
   }
 
   async rebuild(shard: number, node: number, options?: Parameters<Cluster['rebuild']>[2]): Promise<Rebuild> {
@@ -358,7 +358,7 @@ export class ClusterAdmin implements Cluster {
     const { from, ...callOptions } = options ?? {};
     if (from !== undefined) validatePositiveInteger(from, 'from');
     const replica = { shard: validatePositiveInteger(shard, 'shard'), node: validatePositiveInteger(node, 'node') };
-    return await awaitAdminChange(rebuildReplica(this.#deps, { ...replica, from }, callOptions), callOptions);
+    return await awaitAdminChange(rebuildReplica(this.#requests, { ...replica, from }, callOptions), callOptions);
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {
@@ -375,13 +375,7 @@ export class ClusterAdmin implements Cluster {
     options: CallOptions | undefined,
   ): Promise<MembersReply> {
     const frame = encodeMembersRequest(request);
-    return createAdminSender(this.#deps, options)(
-      description,
-      FRAME.members,
-      FRAME.membersReply,
-      frame,
-      decodeMembersReply,
-    );
+    return this.#requests.sender(options)(description, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
   }
 
   #sendPlacementRequest(
@@ -391,7 +385,7 @@ export class ClusterAdmin implements Cluster {
   ): Promise<Configuration> {
     const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
     const frame = encodePlacementRequest(request);
-    return createAdminSender(this.#deps, options)(description, FRAME.placement, FRAME.configuration, frame, decode);
+    return this.#requests.sender(options)(description, FRAME.placement, FRAME.configuration, frame, decode);
   }
 }
 

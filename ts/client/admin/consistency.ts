@@ -9,7 +9,7 @@ import {
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeShardMap, encodeShardsRequest } from '../../proto/shard-map.js';
 import type { CallOptions } from '../key-value.js';
-import { type AdminDeps, createAdminSender, randomJobId } from './maintenance.js';
+import type { AdminRequests } from './maintenance.js';
 
 /** Bounds of the interval at which the progress is polled. */
 const POLL_MS_MIN = 5;
@@ -31,24 +31,28 @@ export interface Rebuild {
  * incomplete, so that it does not hide the results of the others.
  */
 export async function checkShards(
-  deps: AdminDeps,
+  requests: AdminRequests,
   shard: number | undefined,
   options: CallOptions | undefined,
 ): Promise<readonly ShardCheck[]> {
   const checks = new Map<number, ShardCheck>();
   for (;;) {
     // The shards are listed again after each round, because they may have split in the meantime.
-    const groups = await listGroups(deps, options);
+    const groups = await listGroups(requests, options);
     if (shard !== undefined) assertExists(groups, shard);
     const unchecked = (shard === undefined ? groups : [shard]).filter((group) => !checks.has(group));
     if (unchecked.length === 0) return [...checks.values()];
-    for (const group of unchecked) checks.set(group, await checkShard(deps, group, options));
+    for (const group of unchecked) checks.set(group, await checkShard(requests, group, options));
   }
 }
 
-async function checkShard(deps: AdminDeps, shard: number, options: CallOptions | undefined): Promise<ShardCheck> {
+async function checkShard(
+  requests: AdminRequests,
+  shard: number,
+  options: CallOptions | undefined,
+): Promise<ShardCheck> {
   try {
-    return (await pollUntilDone(deps, shard, { type: 'check', id: randomJobId(deps) }, options)).check;
+    return (await pollUntilDone(requests, shard, { type: 'check', id: requests.randomJobId() }, options)).check;
   } catch (error) {
     if (!EraftError.is(error) || (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT'))
       throw error;
@@ -57,21 +61,21 @@ async function checkShard(deps: AdminDeps, shard: number, options: CallOptions |
 }
 
 export async function rebuildReplica(
-  deps: AdminDeps,
+  requests: AdminRequests,
   { shard, node, from }: { readonly shard: number; readonly node: number; readonly from: number | undefined },
   options: CallOptions | undefined,
 ): Promise<Rebuild> {
-  assertExists(await listGroups(deps, options), shard);
-  return await pollUntilDone(deps, shard, { type: 'rebuild', id: randomJobId(deps), node, from }, options);
+  assertExists(await listGroups(requests, options), shard);
+  return await pollUntilDone(requests, shard, { type: 'rebuild', id: requests.randomJobId(), node, from }, options);
 }
 
 async function pollUntilDone(
-  deps: AdminDeps,
+  requests: AdminRequests,
   group: number,
   request: ConsistencyRequest,
   options: CallOptions | undefined,
 ): Promise<Rebuild> {
-  const send = createAdminSender(deps, options, group);
+  const send = requests.sender(options, group);
   const description = `the ${request.type} of shard ${group}`;
   let archive: string | undefined;
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(1.5 * waitMs, POLL_MS_MAX)) {
@@ -80,14 +84,14 @@ async function pollUntilDone(
     // A new leader starts the request again. The first archive is the one that is certain to hold the old data.
     archive ??= reply.archive;
     if (reply.check !== undefined) return { check: reply.check, archive };
-    await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
+    await requests.sleep(waitMs);
   }
 }
 
 /** Returns the meta group and all shards. The node's shard map is used, because it needs no leader. */
-async function listGroups(deps: AdminDeps, options: CallOptions | undefined): Promise<readonly number[]> {
+async function listGroups(requests: AdminRequests, options: CallOptions | undefined): Promise<readonly number[]> {
   const frame = encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0);
-  const send = createAdminSender(deps, options);
+  const send = requests.sender(options);
   const { shards } = await send('the request to list shards', FRAME.shards, FRAME.shardMap, frame, decodeShardMap);
   return [...new Set([META_GROUP, ...shards.map(({ group }) => group)])];
 }

@@ -1,7 +1,7 @@
-// Backups and log compaction, and the helper through which all administrative requests are sent.
+// Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import type { Clock } from '../../base/clock.js';
+import type { Clock, Random } from '../../base/clock.js';
 import {
   type BackupReply,
   type Compaction,
@@ -12,27 +12,19 @@ import {
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
+import type { Channel } from '../channel.js';
 import type { CallOptions } from '../key-value.js';
+import type { ClientLifecycle } from '../lifecycle.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-import type { PipelineDeps } from '../pipeline-deps.js';
 import type { SingleRequests } from '../single-request.js';
-
-export interface AdminDeps extends PipelineDeps {
-  /** Sends unbatched requests, and retries them until their deadline. */
-  readonly singleRequests: SingleRequests;
-  /** A clock whose timers keep the process alive. */
-  readonly keepAliveClock: Clock;
-  /** @throws EraftError if the store is closed. */
-  assertOpen(): void;
-}
 
 /** Bounds of the interval at which the progress of a compaction is polled. */
 const POLL_MS_MIN = 20;
 const POLL_MS_MAX = 1_000;
 
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
-export function backupStream(deps: AdminDeps, options: CallOptions | undefined): ReadableStream<Uint8Array> {
-  const chunks = backupChunks(deps, options);
+export function backupStream(requests: AdminRequests, options: CallOptions | undefined): ReadableStream<Uint8Array> {
+  const chunks = backupChunks(requests, options);
   return new ReadableStream<Uint8Array>({
     async pull(controller) {
       const { value, done } = await chunks.next();
@@ -46,11 +38,11 @@ export function backupStream(deps: AdminDeps, options: CallOptions | undefined):
 }
 
 async function* backupChunks(
-  deps: AdminDeps,
+  requests: AdminRequests,
   options: CallOptions | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const send = createAdminSender(deps, options);
-  const backupId = randomJobId(deps);
+  const send = requests.sender(options);
+  const backupId = requests.randomJobId();
   let nodeId = 0; // Zero until the first response names the node that produces the backup.
   const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
     send(
@@ -86,11 +78,11 @@ async function* backupChunks(
  * unreachable.
  */
 export async function compactAllNodes(
-  deps: AdminDeps,
+  requests: AdminRequests,
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
-  const send = createAdminSender(deps, options);
-  const jobId = randomJobId(deps);
+  const send = requests.sender(options);
+  const jobId = requests.randomJobId();
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
     // The first request starts the compaction. Repeating it with the same job id polls the progress.
     const request = encodeCompactRequest(jobId);
@@ -102,7 +94,7 @@ export async function compactAllNodes(
       decodeCompactReply,
     );
     if (results.every(({ state }) => state !== 'running')) return results;
-    await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
+    await requests.sleep(waitMs);
   }
 }
 
@@ -118,33 +110,59 @@ export type SendAdminRequest = <T>(
   decode: (body: Uint8Array) => T,
 ) => Promise<T>;
 
-/**
- * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
- * separately, so an operation with many requests does not time out while it makes progress.
- *
- * @param group - The Raft group that the requests address.
- */
-export function createAdminSender(
-  deps: AdminDeps,
-  options: CallOptions | undefined,
-  group = META_GROUP,
-): SendAdminRequest {
-  validateOptionNames('this call', options, CALL_OPTION_NAMES);
-  const signal = validateSignal(options);
-  const timeoutMs = validateTimeout(options?.timeoutMs, deps.timeoutMs);
-  return async (description, kind, responseKind, frame, decode) => {
-    deps.assertOpen();
-    const deadline = deps.clock.now() + timeoutMs;
-    // Keep the client from switching to the leader's connection during the request, because it would resend the request
-    // there and start the work twice. With `generation: undefined`, it is still retried after a reconnect.
-    const unpin = deps.channel.pinConnection();
-    return await deps.singleRequests
-      .send({ frame, kind, responseKind, group, description, deadline, signal, generation: undefined, decode })
-      .finally(unpin);
-  };
-}
+export class AdminRequests {
+  readonly #channel: Channel;
+  readonly #singleRequests: SingleRequests;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #keepAliveClock: Clock;
+  readonly #random: Random;
+  readonly #timeoutMs: number;
 
-/** Returns a random nonzero integer below 2^53. */
-export function randomJobId({ random }: AdminDeps): number {
-  return 1 + Math.floor(random() * (Number.MAX_SAFE_INTEGER - 1));
+  constructor(
+    channel: Channel,
+    singleRequests: SingleRequests,
+    lifecycle: ClientLifecycle,
+    keepAliveClock: Clock,
+    random: Random,
+    timeoutMs: number,
+  ) {
+    this.#channel = channel;
+    this.#singleRequests = singleRequests;
+    this.#lifecycle = lifecycle;
+    this.#keepAliveClock = keepAliveClock;
+    this.#random = random;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /**
+   * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
+   * separately, so an operation with many requests does not time out while it makes progress.
+   *
+   * @param group - The Raft group that the requests address.
+   */
+  sender(options: CallOptions | undefined, group = META_GROUP): SendAdminRequest {
+    validateOptionNames('this call', options, CALL_OPTION_NAMES);
+    const signal = validateSignal(options);
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    return async (description, kind, responseKind, frame, decode) => {
+      this.#lifecycle.assertOpen();
+      const deadline = this.#keepAliveClock.now() + timeoutMs;
+      // Keep the client from switching to the leader's connection during the request, because it would resend the
+      // request there and start the work twice. It is still retried after a reconnect.
+      const unpin = this.#channel.pinConnection();
+      return await this.#singleRequests
+        .send({ frame, kind, responseKind, group, description, deadline, signal, decode })
+        .finally(unpin);
+    };
+  }
+
+  /** Returns a random nonzero integer below 2^53. */
+  randomJobId(): number {
+    return 1 + Math.floor(this.#random() * (Number.MAX_SAFE_INTEGER - 1));
+  }
+
+  /** Waits between two polls of a job, and keeps the process alive. */
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#keepAliveClock.after(ms, resolve));
+  }
 }

@@ -1,5 +1,6 @@
 // The `Users` API: manages users, their rights and their tokens. See docs/security.md.
 
+import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { secretBytes } from '../../base/token.js';
@@ -19,7 +20,7 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames } from '../options.js';
 import { awaitAdminChange } from './cluster.js';
-import { type AdminDeps, createAdminSender } from './maintenance.js';
+import type { AdminRequests } from './maintenance.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 
@@ -42,9 +43,9 @@ export interface IssuedToken extends TokenInfo {
  * applied.
  *
  * A change that takes access away (`remove`, `revoke`, and an `update` that drops a right) resolves only if every node
- * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the other nodes. The change is
- * then applied, but those nodes may grant the old access until they reach the leader. An `update` that sets rights but
- * grants nothing new is treated in the same way, because it may repeat such a change.
+ * of the cluster has it on disk. Otherwise it rejects with `ERAFT_UNCONFIRMED`, and names the other nodes. The change
+ * is then applied, but those nodes may grant the old access until they reach the leader. An `update` that sets rights
+ * but grants nothing new is treated in the same way, because it may repeat such a change.
  */
 export interface Users {
   /**
@@ -134,10 +135,12 @@ interface ChangeResponse {
 
 /** Implements {@link Users} by sending JSON requests. */
 export class UserAdmin implements Users {
-  readonly #deps: AdminDeps;
+  readonly #requests: AdminRequests;
+  readonly #secretRandom: Random | undefined;
 
-  constructor(deps: AdminDeps) {
-    this.#deps = deps;
+  constructor(requests: AdminRequests, secretRandom: Random | undefined) {
+    this.#requests = requests;
+    this.#secretRandom = secretRandom;
   }
 
   async list(options?: CallOptions): Promise<readonly User[]> {
@@ -160,7 +163,7 @@ export class UserAdmin implements Users {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
     // The secret is generated here, and only its hash is sent.
-    const token = `eraft_${secretBytes(32, this.#deps.secretRandom).toString('base64url')}`;
+    const token = `eraft_${secretBytes(32, this.#secretRandom).toString('base64url')}`;
     const hash = hashToken(token);
     const { users, unconfirmedNodes } = await this.#send({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
     const info = users[0]?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded();
@@ -188,7 +191,7 @@ export class UserAdmin implements Users {
 
   #send(request: UserChange, options: CallOptions | undefined): Promise<ChangeResponse> {
     // The `change` field is a random id, which lets the cluster recognize a retry of this request.
-    const change = secretBytes(8, this.#deps.secretRandom).toString('hex');
+    const change = secretBytes(8, this.#secretRandom).toString('hex');
     const response = this.#request<ChangeResponse>({ ...request, change }, options);
     // If the wait is interrupted, `awaitAdminChange` rejects with the outcome `unknown`.
     return awaitAdminChange(response, options);
@@ -201,13 +204,7 @@ export class UserAdmin implements Users {
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
     // The arguments are a description for error messages, the frame kinds of the request and of its response, the
     // request, and the decoder of the response.
-    return createAdminSender(this.#deps, options)(
-      'the user management request',
-      FRAME.users,
-      FRAME.usersReply,
-      frame,
-      decode,
-    );
+    return this.#requests.sender(options)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
   }
 }
 

@@ -5,6 +5,7 @@ import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import type { PendingCalls } from '../call.js';
+import type { Channel } from '../channel.js';
 import type { Shard } from '../shard-map.js';
 import { ReadCall, type ReadLocation } from './call.js';
 import { type ReadParams, responseTooLarge } from './pipeline.js';
@@ -22,20 +23,14 @@ export interface RoundResult {
   bytes: number;
 }
 
-export interface CrossShardReadDeps {
-  /** Tracks the client's unsettled calls. Its `settle` marks a call as done, and returns false if it already was. */
-  readonly pending: PendingCalls;
-  /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
-  bytesMax(): number;
-  /** Submits a read to one shard. @throws EraftError if the read is not accepted. */
-  submit(
-    shard: Shard,
-    call: ReadCall,
-    keys: readonly Bytes[],
-    params: ReadParams,
-    signal: AbortSignal | undefined,
-  ): void;
-}
+/** Submits a read to one shard. @throws EraftError if the read is not accepted. */
+export type SubmitToShard = (
+  shard: Shard,
+  call: ReadCall,
+  keys: readonly Bytes[],
+  params: ReadParams,
+  signal: AbortSignal | undefined,
+) => void;
 
 /** The read of one shard's keys within a round. */
 export class ShardReadCall extends ReadCall {
@@ -73,11 +68,15 @@ export class CrossShardRead implements ReadLocation {
   readonly keys: readonly Uint8Array[];
   /** The error of the last failed attempt to open a cross-shard snapshot. */
   snapshotError: EraftError | undefined;
-  readonly #deps: CrossShardReadDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #submit: SubmitToShard;
   #shardCalls: ShardReadCall[] = [];
 
-  constructor(deps: CrossShardReadDeps, call: ReadCall, keys: readonly Bytes[]) {
-    this.#deps = deps;
+  constructor(channel: Channel, pending: PendingCalls, submit: SubmitToShard, call: ReadCall, keys: readonly Bytes[]) {
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#submit = submit;
     this.call = call;
     this.keys = keys.map(copyBytes);
     call.location = this;
@@ -96,7 +95,6 @@ export class CrossShardRead implements ReadLocation {
     shardMap: { shardForKey(key: Bytes): Shard | undefined },
     params: ReadParams,
   ): Promise<RoundResult | undefined> {
-    const { pending } = this.#deps;
     const keysByGroup = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
     for (const [keyIndex, key] of this.keys.entries()) {
       const shard = shardMap.shardForKey(key);
@@ -118,18 +116,20 @@ export class CrossShardRead implements ReadLocation {
       let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
         // Abandon the other reads, without resolving or rejecting them.
-        for (const shardCall of shardCalls) pending.settle(shardCall);
+        for (const shardCall of shardCalls) this.#pending.settle(shardCall);
         if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
         else reject(error);
       };
       const onShardDone = (): void => {
-        if (result.bytes > this.#deps.bytesMax()) fail(responseTooLarge(result.bytes, this.#deps.bytesMax()));
+        // The limit on the total size of the values is the same as for a single shard.
+        const { frameBytesMax } = this.#channel.limits;
+        if (result.bytes > frameBytesMax) fail(responseTooLarge(result.bytes, frameBytesMax));
         else if (--remaining === 0) resolve(result);
       };
       try {
         for (const { shard, keyIndexes, keys } of keysByGroup.values()) {
           const shardCall = new ShardReadCall(this.call, keyIndexes, result, onShardDone, fail);
-          this.#deps.submit(shard, shardCall, keys, params, this.call.signal);
+          this.#submit(shard, shardCall, keys, params, this.call.signal);
           shardCalls.push(shardCall);
         }
       } catch (error) {
@@ -145,7 +145,7 @@ export class CrossShardRead implements ReadLocation {
       const value = values[i];
       return value && { key, value: call.codec.value(value), revision: versions[i] };
     });
-    if (this.#deps.pending.settle(call)) call.resolve(entries);
+    if (this.#pending.settle(call)) call.resolve(entries);
   }
 }
 

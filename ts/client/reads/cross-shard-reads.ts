@@ -10,13 +10,15 @@ import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { toHex } from '../../proto/cross-shard-snapshot.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
-import type { PipelineDeps } from '../pipeline-deps.js';
+import type { PendingCalls } from '../call.js';
+import type { Channel } from '../channel.js';
 import type { Range } from '../range.js';
 import type { ClientShardMap } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import { batchTooLarge } from '../size-errors.js';
+import type { Turn } from '../turn.js';
 import { isRetryableRead, type ReadCall } from './call.js';
-import { CrossShardRead, type CrossShardReadDeps, type RoundResult } from './cross-shard-read.js';
+import { CrossShardRead, type RoundResult, type SubmitToShard } from './cross-shard-read.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import type { ReadParams } from './pipeline.js';
 import { VersionCache } from './version-cache.js';
@@ -65,8 +67,10 @@ interface SnapshotWaiter {
 }
 
 export class CrossShardReads {
-  readonly #deps: PipelineDeps;
-  readonly #readDeps: CrossShardReadDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #turn: Turn;
+  readonly #submitToShard: SubmitToShard;
   readonly #shardMap: ClientShardMap;
   readonly #singleRequests: SingleRequests;
   readonly #versionCache = new VersionCache();
@@ -82,20 +86,24 @@ export class CrossShardReads {
   waitingKeys = 0;
 
   constructor(
-    deps: PipelineDeps,
+    channel: Channel,
+    pending: PendingCalls,
+    turn: Turn,
     shardMap: ClientShardMap,
     singleRequests: SingleRequests,
-    submit: CrossShardReadDeps['submit'],
+    submit: SubmitToShard,
   ) {
-    this.#deps = deps;
-    this.#readDeps = { pending: deps.pending, bytesMax: () => deps.channel.limits.frameBytesMax, submit };
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#turn = turn;
+    this.#submitToShard = submit;
     this.#shardMap = shardMap;
     this.#singleRequests = singleRequests;
   }
 
-  /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `deps.pending`. */
+  /** Runs a getMany call, and resolves or rejects it. The caller has already added it to `pending`. */
   submit(call: ReadCall, keys: readonly Bytes[]): void {
-    this.#read(call, keys).catch((error) => this.#deps.pending.reject(call, error));
+    this.#read(call, keys).catch((error) => this.#pending.reject(call, error));
   }
 
   // SAFETY: two rounds with equal versions show the store at one point in time between them.
@@ -107,8 +115,8 @@ export class CrossShardReads {
   // Tested:  test/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
-    const startedAt = this.#deps.turn.now();
-    const read = new CrossShardRead(this.#readDeps, call, keys);
+    const startedAt = this.#turn.now();
+    const read = new CrossShardRead(this.#channel, this.#pending, this.#submitToShard, call, keys);
     // Versions cached by earlier calls can replace the first round. `readRound` returns undefined if it must be
     // repeated.
     let previousVersions =
@@ -124,7 +132,7 @@ export class CrossShardReads {
         return read.complete(current);
       }
       previousVersions = current?.versions;
-      const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#deps.turn.now() - startedAt > COMPARING_MS_MAX;
+      const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#turn.now() - startedAt > COMPARING_MS_MAX;
       const hasLockedKey = current?.versions.includes(0) === true;
       const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read, hasLockedKey) : undefined;
       if (snapshotResult !== undefined) return read.complete(snapshotResult);
@@ -135,7 +143,7 @@ export class CrossShardReads {
   #readFromSnapshot(read: CrossShardRead, hasLockedKey: boolean): Promise<RoundResult | undefined> {
     this.waitingKeys += read.keys.length;
     // Make sure that `flush` runs at the end of this event-loop turn.
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
     const groups = new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group));
     const shardSet = [...groups].sort().join() + (hasLockedKey ? ' locked' : '');
     return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
@@ -147,7 +155,7 @@ export class CrossShardReads {
    */
   flush(): void {
     if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
-    const useSeparateSnapshots = this.#deps.turn.now() < this.#separateSnapshotsUntil;
+    const useSeparateSnapshots = this.#turn.now() < this.#separateSnapshotsUntil;
     const waitersByShardSet = new Map<string, SnapshotWaiter[]>();
     for (const waiter of this.#waiters.splice(0)) {
       const shardSet = useSeparateSnapshots ? waiter.shardSet : ALL_SHARDS;
@@ -164,19 +172,18 @@ export class CrossShardReads {
   }
 
   async #serveFromSnapshot(shardSet: string, waiters: readonly SnapshotWaiter[]): Promise<void> {
-    const { channel, turn } = this.#deps;
     let snapshot: CrossShardSnapshotHandle;
     this.#openingSnapshots.add(shardSet);
     try {
       const options = {
         ...this.#snapshotScope(waiters),
         isShortLived: true,
-        deadline: turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS),
+        deadline: this.#turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : SEPARATE_SNAPSHOTS_MS),
         signal: undefined,
       };
-      snapshot = await CrossShardSnapshotHandle.open(channel, this.#singleRequests, options);
+      snapshot = await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, options);
     } catch (error) {
-      this.#separateSnapshotsUntil = turn.now() + SEPARATE_SNAPSHOTS_MS;
+      this.#separateSnapshotsUntil = this.#turn.now() + SEPARATE_SNAPSHOTS_MS;
       for (const { read, resolve, reject } of waiters) {
         if (EraftError.is(error) && isRetryableRead(error)) {
           read.snapshotError = error;
@@ -186,7 +193,7 @@ export class CrossShardReads {
       return;
     } finally {
       this.#openingSnapshots.delete(shardSet);
-      turn.scheduleEnd();
+      this.#turn.scheduleEnd();
     }
     // At this consistency level, the `minRevision` field carries the snapshot's id.
     const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };

@@ -82,8 +82,6 @@ export class CrossShardSnapshotHandle {
       description: 'the request for a cross-shard snapshot',
       deadline: options.deadline,
       signal: options.signal,
-      // The request is not tied to a connection, so it may be retried after a reconnect.
-      generation: undefined,
       decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.isShortLived),
       // Called if the response arrives after a timeout or abort.
       discard: (snapshot) => snapshot.close(),

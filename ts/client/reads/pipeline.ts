@@ -6,6 +6,7 @@
 
 import { Backoff } from '../../base/backoff.js';
 import type { Bytes } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
@@ -19,11 +20,12 @@ import {
   type ReadKeyBuffer,
 } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { isNodeFailure, type ResponseHandler } from '../channel.js';
+import type { PendingCalls } from '../call.js';
+import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
 import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
-import type { PipelineDeps } from '../pipeline-deps.js';
 import type { Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
+import type { Turn } from '../turn.js';
 import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
@@ -126,8 +128,11 @@ export class ReadPipeline implements ReadLocation {
   readonly group: number;
   /** Tracks how long this group's reads have waited without progress, so that new reads can be limited. */
   readonly stallDetector = new StallDetector();
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #turn: Turn;
   readonly #owner: ReadPipelineOwner;
+  readonly #backlog: ReadBacklog;
   readonly #backoff: Backoff;
   /**
    * Counts this group's unanswered batches, including those that wait for a retry, against the shared in-flight limit.
@@ -142,16 +147,27 @@ export class ReadPipeline implements ReadLocation {
   readonly #sentBatches: ReadBatch[] = [];
   #lastError: EraftError | undefined;
 
-  constructor(deps: PipelineDeps, owner: ReadPipelineOwner, group: number) {
+  constructor(
+    channel: Channel,
+    pending: PendingCalls,
+    turn: Turn,
+    clock: Clock,
+    random: Random,
+    owner: ReadPipelineOwner,
+    group: number,
+  ) {
     this.group = group;
-    this.#deps = deps;
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#turn = turn;
     this.#owner = owner;
+    this.#backlog = owner.backlog;
     this.#groupInflight = new GroupInflight(owner.inflight);
-    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
+    this.#backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 500 });
   }
 
   get lastError(): EraftError | undefined {
-    return this.#deps.channel.isUp ? this.#lastError : (this.#deps.channel.lastDownReason ?? this.#lastError);
+    return this.#channel.causeOfDelay(this.#lastError) ?? this.#lastError;
   }
 
   get isIdle(): boolean {
@@ -186,7 +202,7 @@ export class ReadPipeline implements ReadLocation {
   }
 
   #startBatch(shard: Shard, params: ReadParams): OpenBatch {
-    const openBatch = { shard, params, scratch: this.#owner.backlog.scratchPool.acquire(), calls: [] };
+    const openBatch = { shard, params, scratch: this.#backlog.scratchPool.acquire(), calls: [] };
     this.#openBatches.push(openBatch);
     return openBatch;
   }
@@ -194,7 +210,7 @@ export class ReadPipeline implements ReadLocation {
   /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
   #tryEncode(scratch: ReadKeyBuffer, keys: readonly Bytes[]): boolean {
     const { keyCount: keysBefore, dataBytes: bytesBefore } = scratch;
-    const { keyBytesMax } = this.#deps.channel.limits;
+    const { keyBytesMax } = this.#channel.limits;
     try {
       for (const key of keys) {
         // The first test avoids copying an oversized key. `add` copies the key and returns its size in bytes.
@@ -210,8 +226,8 @@ export class ReadPipeline implements ReadLocation {
       scratch.rollBack(keysBefore, bytesBefore);
       return false;
     }
-    this.#owner.backlog.keys += scratch.keyCount - keysBefore;
-    this.#owner.backlog.bytes += scratch.dataBytes - bytesBefore;
+    this.#backlog.keys += scratch.keyCount - keysBefore;
+    this.#backlog.bytes += scratch.dataBytes - bytesBefore;
     return true;
   }
 
@@ -220,16 +236,15 @@ export class ReadPipeline implements ReadLocation {
    * event-loop turn (requested with `turn.scheduleEnd`) and after a backoff.
    */
   flush(): void {
-    const { channel } = this.#deps;
-    if (!channel.isUp || this.#backoff.isWaiting) return;
+    if (!this.#channel.isUp || this.#backoff.isWaiting) return;
     for (const batch of [...this.#sentBatches]) {
       if (batch.isInFlight) continue;
       if (!batch.isAwaited) {
         this.#removeBatch(batch);
-        this.#deps.turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
-      } else if (channel.isUp) this.#send(batch);
+        this.#turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
+      } else if (this.#channel.isUp) this.#send(batch);
     }
-    while (this.#openBatches.length > 0 && channel.isUp && this.#groupInflight.hasCapacity) {
+    while (this.#openBatches.length > 0 && this.#channel.isUp && this.#groupInflight.hasCapacity) {
       const openBatch = this.#openBatches.shift();
       if (openBatch === undefined) return;
       const batch = this.#seal(openBatch);
@@ -247,9 +262,8 @@ export class ReadPipeline implements ReadLocation {
   /** Builds the batch's frame and registers it as sent. Returns undefined if none of its calls is still pending. */
   #seal(openBatch: OpenBatch): ReadBatch | undefined {
     const { params, scratch, calls } = openBatch;
-    const { backlog } = this.#owner;
-    backlog.keys -= scratch.keyCount;
-    backlog.bytes -= scratch.dataBytes;
+    this.#backlog.keys -= scratch.keyCount;
+    this.#backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (calls.some((call) => !call.isSettled)) {
       batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision));
@@ -257,7 +271,7 @@ export class ReadPipeline implements ReadLocation {
       this.#sentBatches.push(batch);
       this.#groupInflight.acquire(batch.frame.length);
     }
-    backlog.scratchPool.release(scratch);
+    this.#backlog.scratchPool.release(scratch);
     return batch;
   }
 
@@ -265,8 +279,7 @@ export class ReadPipeline implements ReadLocation {
     batch.isInFlight = true;
     let deadline = 0;
     for (const call of batch.calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
-    const { channel, turn } = this.#deps;
-    channel.send(batch.frame, FRAME.read, this.group, deadline - turn.now(), batch, batch.shard.neighbor);
+    this.#channel.send(batch.frame, FRAME.read, this.group, deadline - this.#turn.now(), batch, batch.shard.neighbor);
   }
 
   onBatchResponse(batch: ReadBatch, body: Uint8Array): void {
@@ -284,7 +297,7 @@ export class ReadPipeline implements ReadLocation {
       this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads for other groups may also be waiting for the in-flight capacity that this batch has freed.
-    if (wasBackingOff || this.#openBatches.length > 0 || this.#owner.backlog.keys > 0) this.#deps.turn.scheduleEnd();
+    if (wasBackingOff || this.#openBatches.length > 0 || this.#backlog.keys > 0) this.#turn.scheduleEnd();
   }
 
   /**
@@ -302,11 +315,11 @@ export class ReadPipeline implements ReadLocation {
       value = call.decodeResult(entries);
     } catch (error) {
       entries.skip(end - entries.position);
-      this.#deps.pending.reject(call, error);
+      this.#pending.reject(call, error);
       return;
     }
     // `pending.settle` only marks the call as settled, and returns true if it was still pending.
-    if (this.#deps.pending.settle(call)) call.resolve(value);
+    if (this.#pending.settle(call)) call.resolve(value);
   }
 
   /**
@@ -329,19 +342,19 @@ export class ReadPipeline implements ReadLocation {
       }
       entries.skip(call.keyCount);
       if (batch.calls.length === 1) {
-        this.#deps.pending.reject(call, responseTooLarge(valueBytes, this.#deps.channel.limits.frameBytesMax));
+        this.#pending.reject(call, responseTooLarge(valueBytes, this.#channel.limits.frameBytesMax));
         continue;
       }
       batchBytesLeft -= valueBytes;
       if (batchBytesLeft < 0) {
         this.#startBatch(batch.shard, batch.params);
-        batchBytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - valueBytes;
+        batchBytesLeft = this.#channel.limits.frameBytesMax / 2 - valueBytes;
       }
       this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
       // This read is so large that it needs a batch of its own.
       if (batchBytesLeft < 0) this.#startBatch(batch.shard, batch.params);
     }
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   onBatchRejected(batch: ReadBatch, error: EraftError): void {
@@ -358,13 +371,13 @@ export class ReadPipeline implements ReadLocation {
       this.#rebatchBlockedReads(batch);
     if (isRetryableRead(error)) {
       // If the node itself has failed, drop the connection so that the retry can reach another node.
-      if (isNodeFailure(error)) this.#deps.channel.fail(error);
+      if (isNodeFailure(error)) this.#channel.fail(error);
       this.#backoff.wait(() => this.flush());
       return;
     }
     this.#removeBatch(batch);
-    for (const call of batch.calls) this.#deps.pending.reject(call, error);
-    this.#deps.turn.scheduleEnd();
+    for (const call of batch.calls) this.#pending.reject(call, error);
+    this.#turn.scheduleEnd();
   }
 
   /**

@@ -2,15 +2,17 @@
 // at the end of the *turn*, the current iteration of the event loop. Reads are unordered and can be retried freely. A
 // route is *stale* if the shard has split since the client fetched its shard map.
 import type { Bytes } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
 import { ReadKeyBuffer } from '../../proto/read-batch.js';
-import type { ChannelListener } from '../channel.js';
+import type { PendingCalls } from '../call.js';
+import type { Channel, ChannelListener } from '../channel.js';
 import { InflightLimiter } from '../flow-control.js';
-import type { PipelineDeps } from '../pipeline-deps.js';
 import { PipelinePool } from '../pipeline-pool.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
+import type { Turn } from '../turn.js';
 import type { ReadCall } from './call.js';
 import { ShardReadCall } from './cross-shard-read.js';
 import { CrossShardReads } from './cross-shard-reads.js';
@@ -43,26 +45,42 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   readonly backlog: ReadBacklog = { keys: 0, bytes: 0, scratchPool: new BufferPool(() => new ReadKeyBuffer()) };
   /** Limits the requests that all pipelines together have in flight. */
   readonly inflight: InflightLimiter;
-  readonly #deps: PipelineDeps;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #turn: Turn;
   readonly #shardMap: ClientShardMap;
   readonly #limits: ReadLimits;
   readonly #pipelines: PipelinePool<ReadPipeline>;
   readonly #crossShard: CrossShardReads;
   #misrouted: MisroutedReads[] = [];
-  readonly #canSend = (): boolean => this.#deps.channel.isUp;
+  readonly #canSend = (): boolean => this.#channel.isUp;
 
   /** @param singleRequests - Sends the unbatched requests that cross-shard reads need. */
-  constructor(deps: PipelineDeps, shardMap: ClientShardMap, singleRequests: SingleRequests, limits: ReadLimits) {
-    const { channel } = deps;
-    this.#deps = deps;
+  constructor(
+    channel: Channel,
+    pending: PendingCalls,
+    turn: Turn,
+    clock: Clock,
+    random: Random,
+    shardMap: ClientShardMap,
+    singleRequests: SingleRequests,
+    limits: ReadLimits,
+  ) {
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#turn = turn;
     this.#shardMap = shardMap;
     this.#limits = limits;
-    this.#pipelines = new PipelinePool(({ group }) => new ReadPipeline(deps, this, group));
+    this.#pipelines = new PipelinePool(
+      ({ group }) => new ReadPipeline(channel, pending, turn, clock, random, this, group),
+    );
     this.inflight = new InflightLimiter(
       () => channel.limits.inflightBatchesMax,
       /* hasSeveralGroups */ () => shardMap.onlyShard === undefined,
     );
-    this.#crossShard = new CrossShardReads(deps, shardMap, singleRequests, (...read) => this.#submitTo(...read));
+    this.#crossShard = new CrossShardReads(channel, pending, turn, shardMap, singleRequests, (...read) =>
+      this.#submitTo(...read),
+    );
     shardMap.onChange(() => this.#onShardMapChanged());
   }
 
@@ -80,7 +98,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
     if (shard !== undefined) this.#submitTo(shard, call, keys, params, signal);
     else {
       // The keys span several shards. `pending` tracks each call until it is settled.
-      this.#deps.pending.add(call, signal);
+      this.#pending.add(call, signal);
       this.#crossShard.submit(call, keys);
     }
   }
@@ -112,8 +130,8 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
       params,
       /* isQueueHalfFull */ 2 * queuedKeys >= this.#limits.queueKeysMax || 2 * bytes >= this.#limits.queueBytesMax,
     );
-    this.#deps.pending.add(call, signal);
-    this.#deps.turn.scheduleEnd();
+    this.#pending.add(call, signal);
+    this.#turn.scheduleEnd();
   }
 
   /**
@@ -126,7 +144,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   #enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, isQueueHalfFull = false): void {
     const pipeline = this.#pipelines.getOrCreate(shard);
     if (this.#shardMap.onlyShard === undefined)
-      pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
+      pipeline.stallDetector.admit(pipeline, this.#turn.now(), isQueueHalfFull);
     pipeline.enqueue(shard, call, keys, params);
   }
 
@@ -140,7 +158,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
       this.#misrouted.push({ shard, reads });
       this.#shardMap.markStale(shard);
     } else for (const read of reads) this.#reroute(read);
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   #reroute({ call, keys, params }: UnbatchedRead): void {
@@ -153,7 +171,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
       if (shard === undefined) this.#crossShard.submit(call, keys);
       else this.#enqueue(shard, call, keys, params);
     } catch (error) {
-      this.#deps.pending.reject(call, error);
+      this.#pending.reject(call, error);
     }
   }
 
@@ -172,7 +190,7 @@ export class ReadRouter implements ChannelListener, ReadPipelineOwner {
   /** Called when the connection to the cluster is established. */
   onUp(): void {
     for (const pipeline of this.#pipelines.all()) pipeline.onUp();
-    this.#deps.turn.scheduleEnd();
+    this.#turn.scheduleEnd();
   }
 
   /** Called when the connection has closed permanently. */

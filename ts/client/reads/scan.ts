@@ -15,6 +15,7 @@ import { malformed } from '../../proto/table-reader.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
+import type { ClientLifecycle } from '../lifecycle.js';
 import {
   CALL_OPTION_NAMES,
   READ_OPTION_NAMES,
@@ -42,19 +43,6 @@ import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 const PAGE_BYTES_DEFAULT = 256 * 1024;
 /** Describes the request in error messages. */
 const PAGE_REQUEST = 'the request for a scan page';
-
-export interface ScanDeps {
-  readonly traceSource: TraceSource;
-  readonly channel: Channel;
-  /** Sends and retries unbatched requests. */
-  readonly singleRequests: SingleRequests;
-  readonly shardMap: ClientShardMap;
-  /** The clock for computing deadlines. */
-  readonly clock: Clock;
-  readonly timeoutMs: number;
-  /** @throws EraftError if the store is closed. */
-  assertOpen(): void;
-}
 
 /** The validated options of a scan. */
 interface ScanPlan {
@@ -109,58 +97,6 @@ interface ExplicitSnapshot {
   isClosed: boolean;
 }
 
-/** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
-async function* scanPages<K, V>(
-  deps: ScanDeps,
-  codec: Codec<K, V>,
-  options: ScanOptions | undefined,
-  explicit: ExplicitSnapshot | undefined,
-): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
-  const plan = parseScanOptions(options, deps.timeoutMs);
-  const { reverse } = plan;
-  // No Raft group has id 0, so this `lastPage` does not constrain the first page.
-  const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
-  if (explicit !== undefined) {
-    state.range = intersect(plan.range, explicit.range);
-    state.crossShardSnapshot = explicit.handle;
-  }
-  let unpinConnection: (() => void) | undefined;
-  const release = (): void => {
-    if (state.readSnapshot !== undefined) releaseReadSnapshot(deps.channel, state.readSnapshot);
-    if (explicit === undefined) state.crossShardSnapshot?.close();
-    unpinConnection?.();
-    [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
-  };
-  // Release the snapshot as soon as the signal aborts, because the caller may never request another page. Listen on a
-  // derived signal, because Node warns of a leak if many scans add listeners to the caller's signal.
-  const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
-  signal?.addEventListener('abort', release);
-  try {
-    while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
-      if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
-      const fetchNext = (): Promise<FetchedPage<K, V>> => fetchPage(deps, codec, plan, state);
-      const { page, shard, generation } = await traced(deps.traceSource, 'scan', /* key */ undefined, fetchNext);
-      const { entries, lastKey, hasMore } = page;
-      const { range, crossShardSnapshot } = state;
-      // The node itself releases a read snapshot after the last page.
-      const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore;
-      state.readSnapshot = holdsReadSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
-      // Keep the client from switching to another node while the snapshot is open.
-      if (holdsReadSnapshot) unpinConnection ??= deps.channel.pinConnection();
-      state.limitLeft -= entries.length;
-      state.lastPage = { group: shard.group, revision: page.revision };
-      if (entries.length > 0) yield entries;
-      state.range =
-        hasMore && lastKey !== undefined
-          ? rangeAfterKey(range, lastKey, reverse)
-          : rangeAfterShard(range, shard, reverse);
-    }
-  } finally {
-    signal?.removeEventListener('abort', release);
-    release();
-  }
-}
-
 /**
  * The group and revision of the previous page. Later pages from that group must be at least as new, whichever replica
  * serves them.
@@ -210,113 +146,6 @@ interface FetchedPage<K, V> {
   readonly generation: number;
 }
 
-/**
- * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
- * needed. If the shard has split, retries with a newer shard map.
- */
-async function fetchPage<K, V>(
-  deps: ScanDeps,
-  codec: Codec<K, V>,
-  plan: ScanPlan,
-  state: ScanState,
-): Promise<FetchedPage<K, V>> {
-  deps.assertOpen();
-  const { shardMap } = deps;
-  const deadline = deps.clock.now() + plan.timeoutMs;
-  let { linearizable } = plan;
-  for (;;) {
-    const readSnapshot =
-      state.crossShardSnapshot === undefined
-        ? state.readSnapshot
-        : nextShardOfSnapshot(state.crossShardSnapshot, state.range, plan.reverse);
-    const shard = readSnapshot?.shard ?? shardMap.firstShardOf(state.range, plan.reverse);
-    if (
-      plan.snapshot &&
-      readSnapshot === undefined &&
-      rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE
-    ) {
-      const options = { ranges: [state.range], isShortLived: false, deadline, signal: plan.signal };
-      state.crossShardSnapshot = await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, options);
-      deps.assertOpen();
-      continue;
-    }
-    try {
-      return await fetchPageFromShard(
-        deps,
-        codec,
-        { ...plan, linearizable },
-        { ...state, readSnapshot },
-        shard,
-        deadline,
-      );
-    } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      if (error.code === 'ERAFT_KEY_LOCKED' && !linearizable) {
-        // A cross-shard transaction has locked a key. A linearizable read waits on the leader until it is unlocked.
-        linearizable = true;
-        continue;
-      }
-      if (error.code !== 'ERAFT_WRONG_SHARD') throw error;
-      // A snapshot cannot be continued in another shard.
-      if (readSnapshot !== undefined) throw snapshotLost();
-      await shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
-    }
-  }
-}
-
-async function fetchPageFromShard<K, V>(
-  deps: ScanDeps,
-  codec: Codec<K, V>,
-  plan: ScanPlan,
-  state: ScanState,
-  shard: Shard,
-  deadline: number,
-): Promise<FetchedPage<K, V>> {
-  const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
-  const { linearizable, reverse, keysOnly, pageBytes } = plan;
-  // `SNAPSHOT.open` asks the node to open a new read snapshot.
-  const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
-  const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
-  const minRevision = Math.max(plan.minRevision, lastPageRevision);
-  const { first, end } = clampToShard(state.range, shard);
-  let generation = 0;
-  const rawPage = await deps.singleRequests.send({
-    frame: encodeScanRequest({
-      linearizable,
-      minRevision,
-      first,
-      end,
-      reverse,
-      keysOnly,
-      limit,
-      pageBytes,
-      snapshot: snapshotId,
-    }),
-    kind: FRAME.scan,
-    responseKind: FRAME.scanPage,
-    group: shard.group,
-    // `neighbor` is the group of the next shard in key order. A split changes it, so a node can detect that the
-    // client's shard map is stale. 0 disables that check, because a snapshot keeps its range after a split.
-    neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
-    description: PAGE_REQUEST,
-    // `fetchPage` handles this error, by switching to a linearizable read.
-    noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
-    deadline,
-    signal: plan.signal,
-    generation: state.readSnapshot?.generation,
-    decode: (body) => {
-      generation = deps.channel.generation;
-      return copyPage(body, limit, snapshotId);
-    },
-  });
-  const entries = rawPage.entries.map((entry) => ({
-    key: codec.key(entry.key),
-    value: codec.value(entry.value),
-    revision: entry.revision,
-  }));
-  return { page: { ...rawPage, entries, lastKey: rawPage.lastKey }, shard, generation };
-}
-
 type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
@@ -351,42 +180,218 @@ function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSn
   );
 }
 
-/** Creates the iterable that `KeyValue.scan` returns. */
-export function createScan<K, V>(
-  deps: ScanDeps,
-  codec: Codec<K, V>,
-  options: ScanOptions | undefined,
-  explicit?: ExplicitSnapshot,
-): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
-  const copied = copyOptions(options);
-  return {
-    async *[Symbol.asyncIterator]() {
-      for await (const page of scanPages(deps, codec, copied, explicit)) yield* page;
-    },
-    pages: () => ({ [Symbol.asyncIterator]: () => scanPages(deps, codec, copied, explicit) }),
-  };
-}
+/** Implements `KeyValue.scan` and `KeyValue.snapshot`. */
+export class Scanner {
+  readonly #channel: Channel;
+  readonly #singleRequests: SingleRequests;
+  readonly #shardMap: ClientShardMap;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
+  readonly #traceSource: TraceSource;
 
-/** Implements `KeyValue.snapshot`. */
-export async function openSnapshot<K, V>(
-  deps: ScanDeps,
-  codec: Codec<K, V>,
-  options: SnapshotOptions | undefined,
-): Promise<Snapshot<Entry<K, V>>> {
-  validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
-  const { range, timeoutMs, signal } = parseScanOptions(options, deps.timeoutMs);
-  deps.assertOpen();
-  const request = { ranges: [range], isShortLived: false, deadline: deps.clock.now() + timeoutMs, signal };
-  const handle =
-    range === EMPTY_RANGE ? undefined : await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, request);
-  const snapshot: ExplicitSnapshot = { range, handle, isClosed: false };
-  return {
-    scan: (scanOptions) => createScan(deps, codec, scanOptions, snapshot),
-    close() {
-      if (!snapshot.isClosed) handle?.close();
-      snapshot.isClosed = true;
-    },
-  };
+  constructor(
+    channel: Channel,
+    singleRequests: SingleRequests,
+    shardMap: ClientShardMap,
+    lifecycle: ClientLifecycle,
+    clock: Clock,
+    timeoutMs: number,
+    traceSource: TraceSource,
+  ) {
+    this.#channel = channel;
+    this.#singleRequests = singleRequests;
+    this.#shardMap = shardMap;
+    this.#lifecycle = lifecycle;
+    this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
+    this.#traceSource = traceSource;
+  }
+
+  /** Creates the iterable that `KeyValue.scan` returns. */
+  scan<K, V>(
+    codec: Codec<K, V>,
+    options: ScanOptions | undefined,
+    explicit?: ExplicitSnapshot,
+  ): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
+    const copied = copyOptions(options);
+    const pages = () => this.#scanPages(codec, copied, explicit);
+    return {
+      async *[Symbol.asyncIterator]() {
+        for await (const page of pages()) yield* page;
+      },
+      pages: () => ({ [Symbol.asyncIterator]: pages }),
+    };
+  }
+
+  async openSnapshot<K, V>(codec: Codec<K, V>, options: SnapshotOptions | undefined): Promise<Snapshot<Entry<K, V>>> {
+    validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
+    const { range, timeoutMs, signal } = parseScanOptions(options, this.#timeoutMs);
+    this.#lifecycle.assertOpen();
+    const request = { ranges: [range], isShortLived: false, deadline: this.#clock.now() + timeoutMs, signal };
+    const handle =
+      range === EMPTY_RANGE
+        ? undefined
+        : await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, request);
+    const snapshot: ExplicitSnapshot = { range, handle, isClosed: false };
+    return {
+      scan: (scanOptions) => this.scan(codec, scanOptions, snapshot),
+      close() {
+        if (!snapshot.isClosed) handle?.close();
+        snapshot.isClosed = true;
+      },
+    };
+  }
+
+  /** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
+  async *#scanPages<K, V>(
+    codec: Codec<K, V>,
+    options: ScanOptions | undefined,
+    explicit: ExplicitSnapshot | undefined,
+  ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
+    const plan = parseScanOptions(options, this.#timeoutMs);
+    const { reverse } = plan;
+    // No Raft group has id 0, so this `lastPage` does not constrain the first page.
+    const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
+    if (explicit !== undefined) {
+      state.range = intersect(plan.range, explicit.range);
+      state.crossShardSnapshot = explicit.handle;
+    }
+    let unpinConnection: (() => void) | undefined;
+    const release = (): void => {
+      if (state.readSnapshot !== undefined) releaseReadSnapshot(this.#channel, state.readSnapshot);
+      if (explicit === undefined) state.crossShardSnapshot?.close();
+      unpinConnection?.();
+      [state.readSnapshot, state.crossShardSnapshot, unpinConnection] = [undefined, undefined, undefined];
+    };
+    // Release the snapshot as soon as the signal aborts, because the caller may never request another page. Listen on a
+    // derived signal, because Node warns of a leak if many scans add listeners to the caller's signal.
+    const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
+    signal?.addEventListener('abort', release);
+    try {
+      while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
+        if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
+        const fetchNext = (): Promise<FetchedPage<K, V>> => this.#fetchPage(codec, plan, state);
+        const { page, shard, generation } = await traced(this.#traceSource, 'scan', /* key */ undefined, fetchNext);
+        const { entries, lastKey, hasMore } = page;
+        const { range, crossShardSnapshot } = state;
+        // The node itself releases a read snapshot after the last page.
+        const holdsReadSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore;
+        state.readSnapshot = holdsReadSnapshot ? { id: page.snapshotId, shard, generation } : undefined;
+        // Keep the client from switching to another node while the snapshot is open.
+        if (holdsReadSnapshot) unpinConnection ??= this.#channel.pinConnection();
+        state.limitLeft -= entries.length;
+        state.lastPage = { group: shard.group, revision: page.revision };
+        if (entries.length > 0) yield entries;
+        state.range =
+          hasMore && lastKey !== undefined
+            ? rangeAfterKey(range, lastKey, reverse)
+            : rangeAfterShard(range, shard, reverse);
+      }
+    } finally {
+      signal?.removeEventListener('abort', release);
+      release();
+    }
+  }
+
+  /**
+   * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
+   * needed. If the shard has split, retries with a newer shard map.
+   */
+  async #fetchPage<K, V>(codec: Codec<K, V>, plan: ScanPlan, state: ScanState): Promise<FetchedPage<K, V>> {
+    this.#lifecycle.assertOpen();
+    const deadline = this.#clock.now() + plan.timeoutMs;
+    let { linearizable } = plan;
+    for (;;) {
+      const readSnapshot =
+        state.crossShardSnapshot === undefined
+          ? state.readSnapshot
+          : nextShardOfSnapshot(state.crossShardSnapshot, state.range, plan.reverse);
+      const shard = readSnapshot?.shard ?? this.#shardMap.firstShardOf(state.range, plan.reverse);
+      if (
+        plan.snapshot &&
+        readSnapshot === undefined &&
+        rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE
+      ) {
+        const options = { ranges: [state.range], isShortLived: false, deadline, signal: plan.signal };
+        state.crossShardSnapshot = await CrossShardSnapshotHandle.open(this.#channel, this.#singleRequests, options);
+        this.#lifecycle.assertOpen();
+        continue;
+      }
+      try {
+        return await this.#fetchPageFromShard(
+          codec,
+          { ...plan, linearizable },
+          { ...state, readSnapshot },
+          shard,
+          deadline,
+        );
+      } catch (error) {
+        if (!EraftError.is(error)) throw error;
+        if (error.code === 'ERAFT_KEY_LOCKED' && !linearizable) {
+          // A cross-shard transaction has locked a key. A linearizable read waits on the leader until it is unlocked.
+          linearizable = true;
+          continue;
+        }
+        if (error.code !== 'ERAFT_WRONG_SHARD') throw error;
+        // A snapshot cannot be continued in another shard.
+        if (readSnapshot !== undefined) throw snapshotLost();
+        await this.#shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
+      }
+    }
+  }
+
+  async #fetchPageFromShard<K, V>(
+    codec: Codec<K, V>,
+    plan: ScanPlan,
+    state: ScanState,
+    shard: Shard,
+    deadline: number,
+  ): Promise<FetchedPage<K, V>> {
+    const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
+    const { linearizable, reverse, keysOnly, pageBytes } = plan;
+    // `SNAPSHOT.open` asks the node to open a new read snapshot.
+    const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
+    const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
+    const minRevision = Math.max(plan.minRevision, lastPageRevision);
+    const { first, end } = clampToShard(state.range, shard);
+    let generation = 0;
+    const rawPage = await this.#singleRequests.send({
+      frame: encodeScanRequest({
+        linearizable,
+        minRevision,
+        first,
+        end,
+        reverse,
+        keysOnly,
+        limit,
+        pageBytes,
+        snapshot: snapshotId,
+      }),
+      kind: FRAME.scan,
+      responseKind: FRAME.scanPage,
+      group: shard.group,
+      // `neighbor` is the group of the next shard in key order. A split changes it, so a node can detect that the
+      // client's shard map is stale. 0 disables that check, because a snapshot keeps its range after a split.
+      neighbor: state.readSnapshot === undefined ? shard.neighbor : 0,
+      description: PAGE_REQUEST,
+      // `fetchPage` handles this error, by switching to a linearizable read.
+      noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LOCKED',
+      deadline,
+      signal: plan.signal,
+      generation: state.readSnapshot?.generation,
+      decode: (body) => {
+        generation = this.#channel.generation;
+        return copyPage(body, limit, snapshotId);
+      },
+    });
+    const entries = rawPage.entries.map((entry) => ({
+      key: codec.key(entry.key),
+      value: codec.value(entry.value),
+      revision: entry.revision,
+    }));
+    return { page: { ...rawPage, entries, lastKey: rawPage.lastKey }, shard, generation };
+  }
 }
 
 /**

@@ -13,21 +13,11 @@ import { FRAME } from '../../proto/frame.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError } from '../call.js';
 import { createCodec } from '../codec.js';
+import type { ClientLifecycle } from '../lifecycle.js';
 import type { Command } from '../options.js';
-import type { ScanDeps } from '../reads/scan.js';
+import type { SingleRequests } from '../single-request.js';
 import { assertCommandOk, type ResultDecoder, WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
-
-export interface WatchDeps extends ScanDeps {
-  readonly writes: WriteRouter;
-  /** A clock whose timers keep the process alive. */
-  readonly keepAliveClock: Clock;
-  readonly random: Random;
-  /** The random source for lock ids. If undefined, the operating system's secure generator is used. */
-  readonly secretRandom: Random | undefined;
-  /** Callbacks that end watches and release locks. They run when the store is closed, while it still accepts writes. */
-  readonly closeHooks: Set<() => void>;
-}
 
 /**
  * A change whose key and value are still bytes. `kind` is a `CHANGE` value, such as put or delete. `cause` is 0 for an
@@ -77,45 +67,65 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
   },
 };
 
-/** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
-export function submitCommand(
-  deps: WatchDeps,
-  command: Command,
-  deadline: number,
-  signal?: AbortSignal,
-): Promise<CommandResult> {
-  return new Promise((resolve, reject) => {
-    if (signal?.aborted) throw abortError(signal, 'not-applied');
-    deps.assertOpen();
-    deps.writes.submit(
-      new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, /* keys */ []),
-      [command],
-      signal,
-    );
-  });
-}
+/** Sends the requests that watches and locks have in common. */
+export class ChangeLogClient {
+  readonly #writes: WriteRouter;
+  readonly #singleRequests: SingleRequests;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #keepAliveClock: Clock;
+  readonly #random: Random;
 
-export async function fetchChanges(
-  deps: WatchDeps,
-  request: ChangeRequest,
-  deadline: number,
-  signal: AbortSignal,
-  noRetryCode?: EraftError['code'],
-): Promise<ChangePage> {
-  deps.assertOpen();
-  return await deps.singleRequests.send({
-    frame: encodeChangeRequest(request),
-    kind: FRAME.watch,
-    responseKind: FRAME.changes,
-    group: request.group,
-    description: 'the request for changes',
-    deadline,
-    signal,
-    // The request is not tied to a connection, so it may be retried after a reconnect.
-    generation: undefined,
-    noRetryCode,
-    decode: copyPage,
-  });
+  constructor(
+    writes: WriteRouter,
+    singleRequests: SingleRequests,
+    lifecycle: ClientLifecycle,
+    keepAliveClock: Clock,
+    random: Random,
+  ) {
+    this.#writes = writes;
+    this.#singleRequests = singleRequests;
+    this.#lifecycle = lifecycle;
+    this.#keepAliveClock = keepAliveClock;
+    this.#random = random;
+  }
+
+  /** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
+  submitCommand(command: Command, deadline: number, signal?: AbortSignal): Promise<CommandResult> {
+    return new Promise((resolve, reject) => {
+      if (signal?.aborted) throw abortError(signal, 'not-applied');
+      this.#lifecycle.assertOpen();
+      this.#writes.submit(
+        new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, /* keys */ []),
+        [command],
+        signal,
+      );
+    });
+  }
+
+  async fetchChanges(
+    request: ChangeRequest,
+    deadline: number,
+    signal: AbortSignal,
+    noRetryCode?: EraftError['code'],
+  ): Promise<ChangePage> {
+    this.#lifecycle.assertOpen();
+    return await this.#singleRequests.send({
+      frame: encodeChangeRequest(request),
+      kind: FRAME.watch,
+      responseKind: FRAME.changes,
+      group: request.group,
+      description: 'the request for changes',
+      deadline,
+      signal,
+      noRetryCode,
+      decode: copyPage,
+    });
+  }
+
+  /** Waits for a random time between `ms` and twice that. */
+  sleepWithJitter(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#keepAliveClock.after(ms * (1 + this.#random()), resolve));
+  }
 }
 
 /** Decodes a page and copies its keys and values, because `body` is valid only during the call. */
@@ -140,9 +150,4 @@ export function isTransientError(error: unknown): error is EraftError {
 /** Returns true if the change log no longer has the requested position. */
 export function isHistoryLost(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_HISTORY_LOST';
-}
-
-/** Waits for a random time between `ms` and twice that. */
-export function sleepWithJitter({ keepAliveClock, random }: WatchDeps, ms: number): Promise<void> {
-  return new Promise((resolve) => keepAliveClock.after(ms * (1 + random()), resolve));
 }

@@ -10,21 +10,16 @@
 // Assumes: a replica rejects a position if any later change has been discarded
 //          (native/core/src/store/watch/change_log.rs).
 // Tested:  test/scenarios/watch.test.ts
+
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { createCommand } from '../options.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
-import {
-  type ChangePage,
-  fetchChanges,
-  isTransientError,
-  type RawChange,
-  sleepWithJitter,
-  submitCommand,
-  type WatchDeps,
-} from './change-log.js';
+import type { ClientShardMap } from '../shard-map.js';
+import { type ChangeLogClient, type ChangePage, isTransientError, type RawChange } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
@@ -43,134 +38,166 @@ export interface WatchStep {
   readonly shardCursors: readonly ShardCursor[];
 }
 
-/**
- * Returns cursors at the current end of the change logs. The watch then sees every write that this client submits after
- * this call, unless the write goes to a shard that is not yet in the client's shard map.
- */
-export async function startCursors(
-  deps: WatchDeps,
-  range: Range,
-  deadline: number,
-  signal?: AbortSignal,
-): Promise<ShardCursor[]> {
-  const started: Promise<ShardCursor[]>[] = [];
-  let remaining = range;
-  do {
-    const shard = deps.shardMap.firstShardOf(remaining, /* reverse */ false);
-    started.push(startCursorsInShard(deps, clampToShard(remaining, shard), deadline, signal));
-    remaining = rangeAfterShard(remaining, shard, /* reverse */ false);
-  } while (remaining !== EMPTY_RANGE);
-  return (await Promise.all(started)).flat();
-}
+export class ChangePoller {
+  readonly #changeLog: ChangeLogClient;
+  readonly #shardMap: ClientShardMap;
+  readonly #clock: Clock;
+  readonly #random: Random;
 
-/**
- * Starts a watch on a range that lies within one shard, according to the shard map. The `retainChanges` command enables
- * the shard's change log, and returns `logEnd`: the log's last position and the shard's current end key. If that key
- * shows that the shard has split, the watch on the rest of the range is started recursively.
- */
-async function startCursorsInShard(
-  deps: WatchDeps,
-  range: Range,
-  deadline: number,
-  signal?: AbortSignal,
-): Promise<ShardCursor[]> {
-  for (;;) {
-    const result = await submitCommand(
-      deps,
-      createCommand(COMMAND.retainChanges, firstKeyOf(range)),
-      deadline,
-      signal,
-    ).catch((error) => {
-      if (!isTransientError(error)) throw error;
-      // Retry if there is time for the delay, which jitter can double.
-      if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
-      // An unknown outcome means that the command may have been applied.
-      const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
-      throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
-        cause: error,
-      });
-    });
-    if (result?.logEnd !== undefined) {
-      const shard = { first: range.first, end: result.logEnd.end };
-      const remaining = rangeAfterShard(range, shard, /* reverse */ false);
-      const others = remaining === EMPTY_RANGE ? [] : await startCursors(deps, remaining, deadline, signal);
-      return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
-    }
-    await sleepWithJitter(deps, RETRY_DELAY_MS);
+  constructor(changeLog: ChangeLogClient, shardMap: ClientShardMap, clock: Clock, random: Random) {
+    this.#changeLog = changeLog;
+    this.#shardMap = shardMap;
+    this.#clock = clock;
+    this.#random = random;
   }
-}
 
-/**
- * Checks that the cursors lie within their change logs. Transient errors are ignored.
- *
- * @throws ERAFT_HISTORY_LOST if it turns out before the deadline that changes after a cursor were discarded, or that a
- *   cursor is beyond the end of its change log.
- */
-export async function assertCursorsResumable(
-  deps: WatchDeps,
-  shardCursors: readonly ShardCursor[],
-  deadline: number,
-  signal: AbortSignal,
-): Promise<void> {
-  const checks = shardCursors.map((shardCursor) =>
-    assertCursorResumable(deps, shardCursor, deadline, signal).catch((error) => {
-      if (!isTransientError(error)) throw error;
-    }),
-  );
-  await Promise.all(checks);
-}
+  /**
+   * Returns cursors at the current end of the change logs. The watch then sees every write that this client submits
+   * after this call, unless the write goes to a shard that is not yet in the client's shard map.
+   */
+  async startCursors(range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
+    const started: Promise<ShardCursor[]>[] = [];
+    let remaining = range;
+    do {
+      const shard = this.#shardMap.firstShardOf(remaining, /* reverse */ false);
+      started.push(this.#startCursorsInShard(clampToShard(remaining, shard), deadline, signal));
+      remaining = rangeAfterShard(remaining, shard, /* reverse */ false);
+    } while (remaining !== EMPTY_RANGE);
+    return (await Promise.all(started)).flat();
+  }
 
-async function assertCursorResumable(
-  deps: WatchDeps,
-  shardCursor: ShardCursor,
-  deadline: number,
-  signal: AbortSignal,
-): Promise<void> {
-  // Selects no change kinds, so that only the position is checked.
-  const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
-  const page = await fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal);
-  if (page.endPosition >= shardCursor.position) return;
-  // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the cursor
-  // is beyond that, the watch would silently skip all changes until the change log has grown to its position.
-  const command = createCommand(COMMAND.retainChanges, firstKeyOf(shardCursor));
-  const { logEnd } = await submitCommand(deps, command, deadline, signal);
-  if (logEnd?.group === shardCursor.group && logEnd.position < shardCursor.position)
-    throw new EraftError(
-      'ERAFT_HISTORY_LOST',
-      'the cursor is ahead of the store, whose data directory may have been replaced by an older copy. Start a new watch',
-    );
-}
-
-/**
- * Yields changes indefinitely. A shard is polled again only after its previous page was consumed, so a slow consumer
- * buffers at most one page per shard.
- *
- * @param kinds - A bit mask of the change kinds to return; see `ChangeRequest`.
- * @throws ERAFT_HISTORY_LOST, ERAFT_ABORTED, or the error with which the store was closed.
- */
-export async function* pollChanges(
-  deps: WatchDeps,
-  startingCursors: readonly ShardCursor[],
-  kinds: number,
-  signal: AbortSignal,
-): AsyncGenerator<WatchStep, never, undefined> {
-  const poller = new ChangePoller(deps, kinds, signal);
-  let shardCursors = startingCursors;
-  for (const shardCursor of shardCursors) poller.poll(shardCursor, /* longPoll */ true, shardCursors.length);
-  for (;;) {
-    const pages = await poller.takePages();
-    const advancedCursors = new Map(
-      [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
-    );
-    shardCursors = shardCursors.flatMap((shardCursor) => advancedCursors.get(shardCursor) ?? shardCursor);
-    const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
-    if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
-    for (const [previous, page] of pages) {
-      const isScanning = page.nextUnsentKey.length > 0;
-      const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
-      for (const shardCursor of advancedCursors.get(previous) ?? [])
-        poller.poll(shardCursor, /* longPoll */ !hasMore, shardCursors.length);
+  /**
+   * Starts a watch on a range that lies within one shard, according to the shard map. The `retainChanges` command
+   * enables the shard's change log, and returns `logEnd`: the log's last position and the shard's current end key. If
+   * that key shows that the shard has split, the watch on the rest of the range is started recursively.
+   */
+  async #startCursorsInShard(range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
+    for (;;) {
+      const result = await this.#changeLog
+        .submitCommand(createCommand(COMMAND.retainChanges, firstKeyOf(range)), deadline, signal)
+        .catch((error) => {
+          if (!isTransientError(error)) throw error;
+          // Retry if there is time for the delay, which jitter can double.
+          if (this.#clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
+          // An unknown outcome means that the command may have been applied.
+          const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
+          throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
+            cause: error,
+          });
+        });
+      if (result?.logEnd !== undefined) {
+        const shard = { first: range.first, end: result.logEnd.end };
+        const remaining = rangeAfterShard(range, shard, /* reverse */ false);
+        const others = remaining === EMPTY_RANGE ? [] : await this.startCursors(remaining, deadline, signal);
+        return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
+      }
+      await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);
     }
+  }
+
+  /**
+   * Checks that the cursors lie within their change logs. Transient errors are ignored.
+   *
+   * @throws ERAFT_HISTORY_LOST if it turns out before the deadline that changes after a cursor were discarded, or that
+   *   a cursor is beyond the end of its change log.
+   */
+  async assertCursorsResumable(
+    shardCursors: readonly ShardCursor[],
+    deadline: number,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const checks = shardCursors.map((shardCursor) =>
+      this.#assertCursorResumable(shardCursor, deadline, signal).catch((error) => {
+        if (!isTransientError(error)) throw error;
+      }),
+    );
+    await Promise.all(checks);
+  }
+
+  async #assertCursorResumable(shardCursor: ShardCursor, deadline: number, signal: AbortSignal): Promise<void> {
+    // Selects no change kinds, so that only the position is checked.
+    const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
+    const page = await this.#changeLog.fetchChanges({ ...shardCursor, ...emptyRequest }, deadline, signal);
+    if (page.endPosition >= shardCursor.position) return;
+    // Usually the replica is only lagging. A command goes through the Raft log, so it returns the true end. If the
+    // cursor is beyond that, the watch would silently skip all changes until the change log has grown to its position.
+    const command = createCommand(COMMAND.retainChanges, firstKeyOf(shardCursor));
+    const { logEnd } = await this.#changeLog.submitCommand(command, deadline, signal);
+    if (logEnd?.group === shardCursor.group && logEnd.position < shardCursor.position)
+      throw new EraftError(
+        'ERAFT_HISTORY_LOST',
+        'the cursor is ahead of the store, whose data directory may have been replaced by an older copy. Start a new watch',
+      );
+  }
+
+  /**
+   * Yields changes indefinitely. A shard is polled again only after its previous page was consumed, so a slow consumer
+   * buffers at most one page per shard.
+   *
+   * @param kinds - A bit mask of the change kinds to return; see `ChangeRequest`.
+   * @throws ERAFT_HISTORY_LOST, ERAFT_ABORTED, or the error with which the store was closed.
+   */
+  async *pollChanges(
+    startingCursors: readonly ShardCursor[],
+    kinds: number,
+    signal: AbortSignal,
+  ): AsyncGenerator<WatchStep, never, undefined> {
+    const buffer = new PageBuffer();
+    let shardCursors = startingCursors;
+    const poll = (shardCursor: ShardCursor, longPoll: boolean): void => {
+      const pageBytes = Math.max(PAGE_BYTES_MIN, Math.floor(TOTAL_PAGE_BYTES / shardCursors.length));
+      buffer.add(shardCursor, this.#fetchPage(shardCursor, longPoll, pageBytes, kinds, signal));
+    };
+    for (const shardCursor of shardCursors) poll(shardCursor, /* longPoll */ true);
+    for (;;) {
+      const pages = await buffer.takePages();
+      const advancedCursors = new Map(
+        [...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]),
+      );
+      shardCursors = shardCursors.flatMap((shardCursor) => advancedCursors.get(shardCursor) ?? shardCursor);
+      const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
+      if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
+      for (const [previous, page] of pages) {
+        const isScanning = page.nextUnsentKey.length > 0;
+        const hasMore = page.changes.length > 0 && (isScanning || page.nextPosition < page.endPosition);
+        for (const shardCursor of advancedCursors.get(previous) ?? []) poll(shardCursor, /* longPoll */ !hasMore);
+      }
+    }
+  }
+
+  /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
+  async #fetchPage(
+    shardCursor: ShardCursor,
+    longPoll: boolean,
+    pageBytes: number,
+    kinds: number,
+    signal: AbortSignal,
+  ): Promise<ChangePage> {
+    const request = { ...shardCursor, kinds, pageBytes, keysOnly: false, longPoll };
+    try {
+      const deadline = this.#clock.now() + POLL_TIMEOUT_MS * (1 + this.#random());
+      const page = await this.#changeLog.fetchChanges(
+        request,
+        deadline,
+        signal,
+        longPoll ? 'ERAFT_OVERLOADED' : undefined,
+      );
+      if (page.endPosition >= shardCursor.position) return page;
+    } catch (error) {
+      if (!isTransientError(error)) throw error;
+      // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
+      if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
+        await this.#changeLog.sleepWithJitter(OVERLOADED_POLL_MS);
+        return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes, kinds, signal);
+      }
+    }
+    await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);
+    return {
+      changes: [],
+      nextPosition: shardCursor.position,
+      nextUnsentKey: shardCursor.nextUnsentKey,
+      endPosition: 0,
+    };
   }
 }
 
@@ -195,22 +222,13 @@ function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, 
 }
 
 /** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */
-class ChangePoller {
-  readonly #deps: WatchDeps;
-  readonly #kinds: number;
-  readonly #signal: AbortSignal;
+class PageBuffer {
   #pages = new Map<ShardCursor, ChangePage>();
   #failure: unknown;
   #wake: (() => void) | undefined;
 
-  constructor(deps: WatchDeps, kinds: number, signal: AbortSignal) {
-    this.#deps = deps;
-    this.#kinds = kinds;
-    this.#signal = signal;
-  }
-
-  poll(shardCursor: ShardCursor, longPoll: boolean, shardCount: number): void {
-    this.#fetchPage(shardCursor, longPoll, Math.max(PAGE_BYTES_MIN, Math.floor(TOTAL_PAGE_BYTES / shardCount))).then(
+  add(shardCursor: ShardCursor, response: Promise<ChangePage>): void {
+    response.then(
       (page) => {
         this.#pages.set(shardCursor, page);
         this.#wake?.();
@@ -233,30 +251,5 @@ class ChangePoller {
     const pages = this.#pages;
     this.#pages = new Map();
     return pages;
-  }
-
-  /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
-  async #fetchPage(shardCursor: ShardCursor, longPoll: boolean, pageBytes: number): Promise<ChangePage> {
-    const deps = this.#deps;
-    const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, longPoll };
-    try {
-      const deadline = deps.clock.now() + POLL_TIMEOUT_MS * (1 + deps.random());
-      const page = await fetchChanges(deps, request, deadline, this.#signal, longPoll ? 'ERAFT_OVERLOADED' : undefined);
-      if (page.endPosition >= shardCursor.position) return page;
-    } catch (error) {
-      if (!isTransientError(error)) throw error;
-      // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
-      if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
-        await sleepWithJitter(deps, OVERLOADED_POLL_MS);
-        return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes);
-      }
-    }
-    await sleepWithJitter(deps, RETRY_DELAY_MS);
-    return {
-      changes: [],
-      nextPosition: shardCursor.position,
-      nextUnsentKey: shardCursor.nextUnsentKey,
-      endPosition: 0,
-    };
   }
 }

@@ -1,17 +1,19 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
 import { assertBytes, byteLength } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError } from '../call.js';
 import type { Codec } from '../codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
+import type { ClientLifecycle } from '../lifecycle.js';
 import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { BOUNDS, type Range, resolveRange } from '../range.js';
 import { keyEmpty } from '../size-errors.js';
-import { isHistoryLost, isTransientError, type RawChange, type WatchDeps } from './change-log.js';
+import { isHistoryLost, isTransientError, type RawChange } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
-import { assertCursorsResumable, pollChanges, startCursors } from './poller.js';
+import type { ChangePoller } from './poller.js';
 
 /** A bit mask of the kinds of change that a watch reports. */
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
@@ -32,42 +34,138 @@ interface WatchPlan {
 
 type StartedWatch = readonly [plan: WatchPlan, shardCursors: readonly ShardCursor[]];
 
-/**
- * Starts at once to determine the position from which changes are reported, but does not poll for changes until the
- * watch is iterated. Errors are thrown by the iteration.
- */
-export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
-  const started = startWatch(deps, options);
-  // Avoid an unhandled rejection if the watch is never iterated.
-  started.catch(() => undefined);
-  const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
-    batchesUntilCancelled(deps, codec, started, controller);
-  async function* changes(controller: AbortController): AsyncGenerator<Change<K, V>, void> {
-    for await (const batch of batches(controller)) {
-      for (const change of batch.changes) if (!controller.signal.aborted) yield change;
+export class Watcher {
+  readonly #poller: ChangePoller;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
+
+  constructor(poller: ChangePoller, lifecycle: ClientLifecycle, clock: Clock, timeoutMs: number) {
+    this.#poller = poller;
+    this.#lifecycle = lifecycle;
+    this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /**
+   * Starts at once to determine the position from which changes are reported, but does not poll for changes until the
+   * watch is iterated. Errors are thrown by the iteration.
+   */
+  watch<K, V>(codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
+    const started = this.#startWatch(options);
+    // Avoid an unhandled rejection if the watch is never iterated.
+    started.catch(() => undefined);
+    const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
+      this.#batchesUntilCancelled(codec, started, controller);
+    async function* changes(controller: AbortController): AsyncGenerator<Change<K, V>, void> {
+      for await (const batch of batches(controller)) {
+        for (const change of batch.changes) if (!controller.signal.aborted) yield change;
+      }
+    }
+    return {
+      [Symbol.asyncIterator]: () => cancellableIterator(changes),
+      batches: () => ({ [Symbol.asyncIterator]: () => cancellableIterator(batches) }),
+    };
+  }
+
+  async #startWatch(options: WatchOptions = {}): Promise<StartedWatch> {
+    validateOptionNames('watch', options, OPTION_NAMES);
+    const timeoutMs = validateTimeout(options.timeoutMs, this.#timeoutMs);
+    const plan = {
+      range: parseWatchRange(options),
+      initial: validateFlag(options.initial, 'initial'),
+      isResumed: options.cursor !== undefined,
+      timeoutMs,
+      signal: validateSignal(options),
+    };
+    this.#lifecycle.assertOpen();
+    return [
+      plan,
+      options.cursor === undefined ? await this.#cursorsFromNow(plan) : decodeCursor(options.cursor, plan.range),
+    ];
+  }
+
+  /**
+   * Returns cursors at the current end of each shard's change log, the history from which watches are served. With
+   * `initial`, each cursor's `nextUnsentKey`, the key at which its initial scan continues, is the first key of its
+   * range. It is empty if there is nothing to scan.
+   */
+  async #cursorsFromNow({ range, initial, timeoutMs, signal }: WatchPlan): Promise<ShardCursor[]> {
+    const shardCursors = await this.#poller.startCursors(range, this.#clock.now() + timeoutMs, signal);
+    return initial
+      ? shardCursors.map((shardCursor) => ({ ...shardCursor, nextUnsentKey: firstKeyOf(shardCursor) }))
+      : shardCursors;
+  }
+
+  async *#batchesUntilCancelled<K, V>(
+    codec: Codec<K, V>,
+    started: Promise<StartedWatch>,
+    controller: AbortController,
+  ): AsyncGenerator<ChangeBatch<K, V>, void> {
+    const cancel = (): void => controller.abort();
+    let callerSignal: AbortSignal | undefined;
+    let removeAbortListener: (() => void) | undefined;
+    // Closing the client cancels the watch.
+    this.#lifecycle.addCloseHook(cancel);
+    try {
+      const [plan, shardCursors] = await started;
+      callerSignal = plan.signal;
+      callerSignal?.throwIfAborted();
+      removeAbortListener = onAbort(callerSignal, cancel);
+      yield* this.#streamBatches(codec, { ...plan, signal: controller.signal }, shardCursors);
+    } catch (error) {
+      // An abort through the caller's signal is an error, but any other cancellation ends the watch silently.
+      if (callerSignal?.aborted) throw abortError(callerSignal, /* outcome */ undefined);
+      if (!controller.signal.aborted) throw error;
+    } finally {
+      this.#lifecycle.removeCloseHook(cancel);
+      removeAbortListener?.();
+      cancel();
     }
   }
-  return {
-    [Symbol.asyncIterator]: () => cancellableIterator(changes),
-    batches: () => ({ [Symbol.asyncIterator]: () => cancellableIterator(batches) }),
-  };
-}
 
-async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<StartedWatch> {
-  validateOptionNames('watch', options, OPTION_NAMES);
-  const timeoutMs = validateTimeout(options.timeoutMs, deps.timeoutMs);
-  const plan = {
-    range: parseWatchRange(options),
-    initial: validateFlag(options.initial, 'initial'),
-    isResumed: options.cursor !== undefined,
-    timeoutMs,
-    signal: validateSignal(options),
-  };
-  deps.assertOpen();
-  return [
-    plan,
-    options.cursor === undefined ? await cursorsFromNow(deps, plan) : decodeCursor(options.cursor, plan.range),
-  ];
+  async *#streamBatches<K, V>(
+    codec: Codec<K, V>,
+    plan: WatchPlan & { readonly signal: AbortSignal },
+    startingCursors: readonly ShardCursor[],
+  ): AsyncGenerator<ChangeBatch<K, V>, never> {
+    let cursors = startingCursors;
+    const checkCursors = () =>
+      this.#poller.assertCursorsResumable(cursors, this.#clock.now() + plan.timeoutMs, plan.signal);
+    // Without `initial`, an unusable cursor fails the watch before its first batch. With it, it causes a `reset` below.
+    if (plan.isResumed && !plan.initial) await checkCursors();
+    // An empty first batch gives the caller a cursor before any change arrives.
+    yield createBatch([], cursors);
+    for (;;) {
+      let hasEmittedReady = isInitialScanDone(cursors);
+      try {
+        if (plan.isResumed && plan.initial && cursors === startingCursors) await checkCursors();
+        for await (const { changes, shardCursors } of this.#poller.pollChanges(cursors, CHANGE_KINDS, plan.signal)) {
+          const decoded = changes.map((change) => decodeChange(codec, change));
+          if (!hasEmittedReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
+          hasEmittedReady ||= isInitialScanDone(shardCursors);
+          yield createBatch(decoded, shardCursors);
+        }
+      } catch (error) {
+        if (!plan.initial || !isHistoryLost(error)) throw error;
+      }
+      // Polling ends only with an error: here, the changes after the cursors are not available.
+      cursors = await this.#restartWatch(plan);
+      yield createBatch([{ type: 'reset' }], cursors);
+    }
+  }
+
+  /** Starts the watch again at the current position, and retries for as long as the cluster is unavailable. */
+  async #restartWatch(plan: WatchPlan): Promise<ShardCursor[]> {
+    for (;;) {
+      try {
+        // Allow at least a second, so that a very short timeout cannot make every attempt fail.
+        return await this.#cursorsFromNow({ ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
+      } catch (error) {
+        if (!isTransientError(error)) throw error;
+      }
+    }
+  }
 }
 
 function parseWatchRange(options: WatchOptions): Range {
@@ -77,21 +175,6 @@ function parseWatchRange(options: WatchOptions): Range {
   if (BOUNDS.some((name) => options[name] !== undefined))
     throw new TypeError('watch accepts either a key or a range, not both');
   return resolveRange({ gte: options.key, lte: options.key });
-}
-
-/**
- * Returns cursors at the current end of each shard's change log, the history from which watches are served. With
- * `initial`, each cursor's `nextUnsentKey`, the key at which its initial scan continues, is the first key of its range.
- * It is empty if there is nothing to scan.
- */
-async function cursorsFromNow(
-  deps: WatchDeps,
-  { range, initial, timeoutMs, signal }: WatchPlan,
-): Promise<ShardCursor[]> {
-  const shardCursors = await startCursors(deps, range, deps.clock.now() + timeoutMs, signal);
-  return initial
-    ? shardCursors.map((shardCursor) => ({ ...shardCursor, nextUnsentKey: firstKeyOf(shardCursor) }))
-    : shardCursors;
 }
 
 /**
@@ -110,77 +193,6 @@ function cancellableIterator<T>(
       return generator.return();
     },
   };
-}
-
-async function* batchesUntilCancelled<K, V>(
-  deps: WatchDeps,
-  codec: Codec<K, V>,
-  started: Promise<StartedWatch>,
-  controller: AbortController,
-): AsyncGenerator<ChangeBatch<K, V>, void> {
-  const cancel = (): void => controller.abort();
-  let callerSignal: AbortSignal | undefined;
-  let removeAbortListener: (() => void) | undefined;
-  // Closing the client cancels the watch.
-  deps.closeHooks.add(cancel);
-  try {
-    const [plan, shardCursors] = await started;
-    callerSignal = plan.signal;
-    callerSignal?.throwIfAborted();
-    removeAbortListener = onAbort(callerSignal, cancel);
-    yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
-  } catch (error) {
-    // An abort through the caller's signal is an error, but any other cancellation ends the watch silently.
-    if (callerSignal?.aborted) throw abortError(callerSignal, /* outcome */ undefined);
-    if (!controller.signal.aborted) throw error;
-  } finally {
-    deps.closeHooks.delete(cancel);
-    removeAbortListener?.();
-    cancel();
-  }
-}
-
-async function* streamBatches<K, V>(
-  deps: WatchDeps,
-  codec: Codec<K, V>,
-  plan: WatchPlan & { readonly signal: AbortSignal },
-  startingCursors: readonly ShardCursor[],
-): AsyncGenerator<ChangeBatch<K, V>, never> {
-  let cursors = startingCursors;
-  const checkCursors = () => assertCursorsResumable(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
-  // Without `initial`, an unusable cursor fails the watch before its first batch. With it, it causes a `reset` below.
-  if (plan.isResumed && !plan.initial) await checkCursors();
-  // An empty first batch gives the caller a cursor before any change arrives.
-  yield createBatch([], cursors);
-  for (;;) {
-    let hasEmittedReady = isInitialScanDone(cursors);
-    try {
-      if (plan.isResumed && plan.initial && cursors === startingCursors) await checkCursors();
-      for await (const { changes, shardCursors } of pollChanges(deps, cursors, CHANGE_KINDS, plan.signal)) {
-        const decoded = changes.map((change) => decodeChange(codec, change));
-        if (!hasEmittedReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
-        hasEmittedReady ||= isInitialScanDone(shardCursors);
-        yield createBatch(decoded, shardCursors);
-      }
-    } catch (error) {
-      if (!plan.initial || !isHistoryLost(error)) throw error;
-    }
-    // Polling ends only with an error: here, the changes after the cursors are not available.
-    cursors = await restartWatch(deps, plan);
-    yield createBatch([{ type: 'reset' }], cursors);
-  }
-}
-
-/** Starts the watch again at the current position, and retries for as long as the cluster is unavailable. */
-async function restartWatch(deps: WatchDeps, plan: WatchPlan): Promise<ShardCursor[]> {
-  for (;;) {
-    try {
-      // Allow at least a second, so that a very short timeout cannot make every attempt fail.
-      return await cursorsFromNow(deps, { ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
-    } catch (error) {
-      if (!isTransientError(error)) throw error;
-    }
-  }
 }
 
 function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {

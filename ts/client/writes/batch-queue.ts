@@ -161,12 +161,6 @@ export class QueuedBatch implements WriteLocation {
     this.calls = pendingCalls;
   }
 
-  /** Returns the pending calls as individual writes. Their commands still point into this batch's frame. */
-  unbatch(): UnbatchedWrite[] {
-    const frame = this.seal();
-    return frame === undefined ? [] : unbatchWrites(frame, this.calls);
-  }
-
   /** Returns a new batch with just one call of this sealed batch. */
   extractCall(call: WriteCall): QueuedBatch {
     const batch = new QueuedBatch(this.#queue, this.queuePosition, /* scratch */ undefined);
@@ -359,7 +353,8 @@ export class WriteQueue {
   /** Empties the queue, and returns its pending calls as individual writes. */
   drain(): UnbatchedWrite[] {
     const writes: UnbatchedWrite[] = [];
-    for (let taken = this.dequeue(); taken !== undefined; taken = this.dequeue()) writes.push(...taken.batch.unbatch());
+    for (let taken = this.dequeue(); taken !== undefined; taken = this.dequeue())
+      writes.push(...unbatchWrites(taken.frame, taken.batch.calls));
     return writes;
   }
 

@@ -1,5 +1,5 @@
-// The one queue in which a write waits if sending it could overtake an earlier write. It records what a write can depend
-// on:
+// The one queue in which a write waits if sending it could overtake an earlier write. It records what a write can
+// depend on:
 //
 // - The keys of the waiting writes, and of the unfinished writes outside the plain pipelines (see router.ts). Keys with
 //   equal hashes are treated as one key, which only adds ordering.
@@ -86,7 +86,9 @@ interface TrackedWrite {
 interface DeletionBarrier {
   /** Recorded here because the deletion itself changes on a response, while writes are still waiting. */
   readonly range: Range;
-  /** True if the current step is in a detached pipeline. The barrier then lasts until its response, despite a timeout. */
+  /**
+   * True if the current step is in a detached pipeline. The barrier then lasts until its response, despite a timeout.
+   */
   readonly isDetached: boolean;
 }
 
@@ -350,9 +352,8 @@ export class DependencyQueue implements WriteLocation {
 
   /** The cause to report if a waiting call times out. */
   get lastError(): EraftError | undefined {
-    if (!this.#channel.isUp) return this.#channel.lastDownReason;
     const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
-    return new EraftError('ERAFT_UNAVAILABLE', reason);
+    return this.#channel.causeOfDelay(new EraftError('ERAFT_UNAVAILABLE', reason));
   }
 }
 

@@ -105,7 +105,8 @@ export class WritePipeline implements BatchOwner {
   /** Congestion control: adapts the limit on this group's bytes in flight to the response times. */
   readonly #sendWindow = new SendWindow();
   /**
-   * This group's share of the in-flight limit. It counts every copy in flight, even of a batch that has left its session.
+   * This group's share of the in-flight limit. It counts every copy in flight, even of a batch that has left its
+   * session.
    */
   readonly #groupInflight: GroupInflight;
   readonly #sessions = new WriteSessions();
@@ -154,7 +155,7 @@ export class WritePipeline implements BatchOwner {
 
   /** The most recent error that prevented sending. */
   get lastError(): EraftError | undefined {
-    return this.#channel.isUp ? this.#lastError : (this.#channel.lastDownReason ?? this.#lastError);
+    return this.#channel.causeOfDelay(this.#lastError) ?? this.#lastError;
   }
 
   get isStalled(): boolean {
@@ -464,7 +465,8 @@ export class WritePipeline implements BatchOwner {
     const handler: ResponseHandler = {
       responseKind: FRAME.writeReply,
       onResponse: (body) => {
-        // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session id.
+        // Registration is a command in the Raft log. Its revision (the command's sequence number) becomes the session
+        // id.
         const { status, firstRevision } = new ResultReader(body);
         if (status === BATCH_STATUS.wrongShard) this.#onRegistered(shard, 'wrong-shard');
         else if (status !== BATCH_STATUS.applied || firstRevision === 0)
@@ -483,8 +485,8 @@ export class WritePipeline implements BatchOwner {
       this.#timeoutMs,
       Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#pending.earliestDeadline - this.#turn.now()),
     );
-    // `neighbor` is the next shard in key order, as the client knows it. If the node knows a different one, the shard has
-    // split, and the node rejects the request.
+    // `neighbor` is the next shard in key order, as the client knows it. If the node knows a different one, the shard
+    // has split, and the node rejects the request.
     this.#channel.send(
       encodeRegisterFrame(secret),
       FRAME.write,
@@ -495,7 +497,9 @@ export class WritePipeline implements BatchOwner {
     );
   }
 
-  /** If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted. */
+  /**
+   * If the cluster created a session despite an error or a lost connection, it is never used and is eventually evicted.
+   */
   #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
     this.#isRegistering = false;
     this.#groupInflight.release(0);

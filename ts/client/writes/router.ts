@@ -4,8 +4,8 @@
 // Ordering needs two queues. On the *fast path*, a write goes straight into the *plain* pipeline of its shard. A write
 // that could overtake an earlier one first waits in the *dependency queue* (dependency-queue.ts).
 //
-// The other pipelines provide isolation, not order. A session applies its batches without gaps, so a write that waits on
-// a node delays everything behind it in its pipeline. The fields of `WriteRouter` say what each of them keeps apart.
+// The other pipelines provide isolation, not order. A session applies its batches without gaps, so a write that waits
+// on a node delays everything behind it in its pipeline. The fields of `WriteRouter` say what each of them keeps apart.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
@@ -188,13 +188,14 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   /**
    * Chooses how to send a write without overtaking a write in another pipeline.
    *
-   * @returns A cross-shard or blocked pipeline; 'plain'; 'wait' if earlier writes must finish first; or 'detached' for a
-   *   pipeline of its own, which a blocked write needs if it cannot run as a transaction, such as a deleteRange.
+   * @returns A cross-shard or blocked pipeline; 'plain'; 'wait' if earlier writes must finish first; or 'detached' for
+   *   a pipeline of its own, which a blocked write needs if it cannot run as a transaction, such as a deleteRange.
    */
   #chooseRoute(write: LocatedWrite): WritePipeline | 'plain' | 'detached' | 'wait' {
     const { call, commands, shards, coordinator } = write;
     const kind = commands[0]?.kind ?? 0;
-    // The key of a watch's start only selects the shard. If it waited, writes to the watch's other keys would overtake it.
+    // The key of a watch's start only selects the shard. If it waited, writes to the watch's other keys would overtake
+    // it.
     if (this.#shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked)) return 'plain';
     const earlierPipeline = this.#dependencies.pipelineOfEarlierWrites(write);
     if (earlierPipeline === 'wait') return earlierPipeline;
@@ -290,6 +291,10 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void {
     this.#dependencies.addSplitBarrier(from);
     this.#takeBack(writes);
+    // A cross-shard write can have keys outside the barrier.
+    for (const { call, commands } of writes)
+      if (((commands[0]?.flags ?? 0) & COMMAND_FLAG.crossShard) !== 0)
+        this.#dependencies.holdForResponses(this.#locate(call, commands));
     this.#shardMap.markStale(shard);
     this.#turn.scheduleEnd();
   }

@@ -10,7 +10,7 @@ import type { Caller } from '../../kv/auth/access-control.js';
 import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
-import { ChangeFeed } from './change-feed.js';
+import type { ChangeFeed } from './change-feed.js';
 import { literalPrefix, matchesGlob } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
@@ -86,12 +86,12 @@ export class Broker {
     this.#store = store;
     this.#stats = stats;
     this.#logger = logger;
-    this.#messageFeed = new ChangeFeed(store.deps, {
+    this.#messageFeed = store.createChangeFeed({
       kinds: 1 << CHANGE.message,
       onChange: (change) => this.#onMessage(change),
       onGap: (error) => this.#onFeedGap(this.#messageFeed, error),
     });
-    this.#keyChangeFeed = new ChangeFeed(store.deps, {
+    this.#keyChangeFeed = store.createChangeFeed({
       kinds: KEY_CHANGE_KINDS,
       onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
@@ -257,7 +257,7 @@ export class Broker {
    * SMALLEST_KEY, which is always in the first shard.
    */
   #comparableRevision({ key, revision }: RawChange): number | undefined {
-    return this.#store.deps.shardMap.onlyShard !== undefined || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
+    return this.#store.hasOneShard || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */

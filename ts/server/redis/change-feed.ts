@@ -1,8 +1,9 @@
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Timer } from '../../base/clock.js';
+import type { ClientLifecycle } from '../../client/lifecycle.js';
 import { resolveRange } from '../../client/range.js';
-import type { RawChange, WatchDeps } from '../../client/watch/change-log.js';
+import type { RawChange } from '../../client/watch/change-log.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';
-import { pollChanges, startCursors } from '../../client/watch/poller.js';
+import type { ChangePoller } from '../../client/watch/poller.js';
 
 /**
  * The feed keeps running this long after its last `release`, because clients that use pub/sub for request and reply
@@ -28,17 +29,27 @@ export interface ChangeFeedConsumer {
  * reference-counted, and runs only while it is retained.
  */
 export class ChangeFeed {
-  readonly #deps: WatchDeps;
+  readonly #poller: ChangePoller;
+  readonly #clock: Clock;
+  readonly #timeoutMs: number;
   readonly #consumer: ChangeFeedConsumer;
   #refCount = 0;
   #running: { readonly whenStarted: Promise<unknown>; readonly abortController: AbortController } | undefined;
   #lingerTimer: Timer | undefined;
 
-  constructor(deps: WatchDeps, consumer: ChangeFeedConsumer) {
-    this.#deps = deps;
+  constructor(
+    poller: ChangePoller,
+    clock: Clock,
+    timeoutMs: number,
+    lifecycle: ClientLifecycle,
+    consumer: ChangeFeedConsumer,
+  ) {
+    this.#poller = poller;
+    this.#clock = clock;
+    this.#timeoutMs = timeoutMs;
     this.#consumer = consumer;
     // Stop when the key-value client through which the feed reads is closed.
-    deps.closeHooks.add(() => this.#stop());
+    lifecycle.addCloseHook(() => this.#stop());
   }
 
   get isRetained(): boolean {
@@ -51,7 +62,7 @@ export class ChangeFeed {
   }
 
   release(): void {
-    if (--this.#refCount === 0) this.#lingerTimer = this.#deps.clock.after(LINGER_MS, () => this.#stop());
+    if (--this.#refCount === 0) this.#lingerTimer = this.#clock.after(LINGER_MS, () => this.#stop());
   }
 
   /**
@@ -62,13 +73,11 @@ export class ChangeFeed {
    */
   whenStarted(): Promise<unknown> {
     if (this.#running === undefined) {
-      const deps = this.#deps;
       const abortController = new AbortController();
       // Resolves with one cursor per shard, at the current end of its change log.
-      const whenStarted = startCursors(
-        deps,
+      const whenStarted = this.#poller.startCursors(
         /* all keys */ resolveRange({}),
-        deps.clock.now() + deps.timeoutMs,
+        this.#clock.now() + this.#timeoutMs,
         abortController.signal,
       );
       this.#running = { whenStarted, abortController };
@@ -82,7 +91,7 @@ export class ChangeFeed {
   }
 
   async #follow(started: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
-    for await (const { changes } of pollChanges(this.#deps, await started, this.#consumer.kinds, signal))
+    for await (const { changes } of this.#poller.pollChanges(await started, this.#consumer.kinds, signal))
       for (const change of changes) if (!signal.aborted) await this.#consumer.onChange(change);
   }
 

@@ -84,7 +84,7 @@ export class Dispatcher {
     if ((command.isLogRead || transaction.isReadOnly) && this.#service.shardCount > 1) return 'exclusive';
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
-    if (command.ordering === 'publish' && store.deps.shardMap.onlyShard !== undefined) return 'write';
+    if (command.ordering === 'publish' && store.hasOneShard) return 'write';
     return command.ordering;
   }
 }

@@ -47,7 +47,7 @@ export class ClusterNumsub {
     const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
     let sums = channels.map(this.#countLocal);
     if (pendingNodes.size === 0) return sums;
-    const id = secretBytes(16, this.#store.deps.secretRandom).toString('hex');
+    const id = secretBytes(16, this.#store.secretRandom).toString('hex');
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
@@ -61,7 +61,7 @@ export class ClusterNumsub {
     try {
       await this.#feed.whenStarted();
       await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
-      const timer = this.#store.deps.clock.after(RESPONSE_TIMEOUT_MS, finish);
+      const timer = this.#store.clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
       return sums;

@@ -6,17 +6,18 @@
 // with that key declared.
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import type { Command } from '../../client/options.js';
 import { createCommand } from '../../client/options.js';
-import type { TypedHandleDeps } from '../../client/typed-handle.js';
 import { appliedWithoutResult, assertCommandOk, type ResultDecoder, WriteCall } from '../../client/writes/call.js';
 import type { AclScope } from '../../kv/auth/access-control.js';
 import { WORK_PER_REQUEST } from '../../kv/auth/quota.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
+import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Execution } from './script-queue.js';
@@ -127,8 +128,10 @@ export function isValidKey(key: Buffer): boolean {
 }
 
 export class RedisStore extends KeyValueClient {
-  /** The client's internals, such as its shard map, clock and write queue. */
-  readonly deps: TypedHandleDeps = KeyValueClient.depsOf(this);
+  readonly #extension = KeyValueClient.extensionOf(this);
+  readonly clock: Clock = this.#extension.clock;
+  /** The random source for secrets. If undefined, the operating system's secure generator is used. */
+  readonly secretRandom: Random | undefined;
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
   /** The most recent pending retry of each script, by the SHA-1 of its source. */
@@ -141,6 +144,16 @@ export class RedisStore extends KeyValueClient {
     super(options);
     this.#service = service;
     this.unixMs = options.unixMs;
+    this.secretRandom = options.random;
+  }
+
+  get hasOneShard(): boolean {
+    return this.#extension.shardMap.onlyShard !== undefined;
+  }
+
+  createChangeFeed(consumer: ChangeFeedConsumer): ChangeFeed {
+    const { poller, clock, timeoutMs, lifecycle } = this.#extension;
+    return new ChangeFeed(poller, clock, timeoutMs, lifecycle, consumer);
   }
 
   /**
@@ -157,7 +170,7 @@ export class RedisStore extends KeyValueClient {
     this.hasSeenUndeclaredKeys = true;
     // Run the retries of one script one at a time. If the script derives keys from a counter, concurrent runs would
     // keep changing the keys that it needs.
-    const { clock, timeoutMs } = this.deps;
+    const { clock, timeoutMs } = this.#extension;
     const deadline = clock.now() + timeoutMs;
     const source = request.commands[0]?.[1] ?? ''; // the first argument of EVAL
     const script = createHash('sha1').update(source).digest('hex');
@@ -176,7 +189,7 @@ export class RedisStore extends KeyValueClient {
     deadline: number,
   ): Promise<RedisResult> {
     while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
-      if (this.deps.clock.now() > deadline)
+      if (this.clock.now() > deadline)
         throwRedisError(
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );
@@ -193,7 +206,7 @@ export class RedisStore extends KeyValueClient {
   /** Throws if the request has more keys than can be declared, unless they are all in one shard. */
   #validateKeyCount({ keys }: RedisRequest): void {
     if (keys.length <= DECLARED_KEYS_MAX) return;
-    const groups = new Set(keys.filter(isValidKey).map((key) => this.deps.shardMap.shardForKey(key).group));
+    const groups = new Set(keys.filter(isValidKey).map((key) => this.#extension.shardMap.shardForKey(key).group));
     if (groups.size > 1 && distinctKeysDescending(keys).length > DECLARED_KEYS_MAX)
       throwRedisError(
         `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
@@ -203,7 +216,7 @@ export class RedisStore extends KeyValueClient {
   #runOnce(request: RedisRequest, discoveredKeys: Args, timeMs: number): Promise<RedisResult> {
     const commands = encodeRequest(request, discoveredKeys, timeMs);
     if (request.schedule === undefined) return this.#submit(commands, request);
-    const { shardMap, turn, timeoutMs } = this.deps;
+    const { shardMap, turn, timeoutMs } = this.#extension;
     const groups = commands.map(({ key }) => shardMap.shardForKey(key).group);
     const [group = 0] = groups;
     return request.schedule({
@@ -217,10 +230,10 @@ export class RedisStore extends KeyValueClient {
 
   #submit(commands: readonly Command[], { onWork }: RedisRequest): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
-      const { deps } = this;
-      deps.assertOpen();
+      const { lifecycle, turn, timeoutMs, writes } = this.#extension;
+      lifecycle.assertOpen();
       const call = new WriteCall(
-        deps.turn.now() + deps.timeoutMs,
+        turn.now() + timeoutMs,
         (result: RedisResult) => {
           onWork?.(result.work);
           resolve(result);
@@ -234,7 +247,7 @@ export class RedisStore extends KeyValueClient {
         BYTES_CODEC,
         /* keys */ [],
       );
-      deps.writes.submit(call, commands, /* signal */ undefined);
+      writes.submit(call, commands, /* signal */ undefined);
     });
   }
 }
