@@ -23,7 +23,7 @@ const EXEMPT = Object.values({
     'ts/transport/memory-network.ts',
     'ts/simulation/',
     'ts/storage/offline-tools.ts',
-    'native/core/src/engine/handle/state_machine.rs',
+    'native/core/src/engine/reads.rs',
     'native/core/src/engine/options.rs',
     'native/core/src/engine/completions.rs',
     'native/core/src/store/read/row_cache.rs',

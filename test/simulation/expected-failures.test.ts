@@ -5,7 +5,7 @@ import { failedOperation } from './expected-failures.js';
 
 test('the simulator recognizes the messages with which the engine reports storage failures', () => {
   const sources = {
-    'native/core/src/engine/apply/steps.rs': 'store-write',
+    'native/core/src/engine/apply.rs': 'store-write',
     'native/core/src/engine/maintenance.rs': 'store-flush',
     'native/core/src/engine/snapshots/install.rs': 'snapshot',
     'native/core/src/engine/snapshots/remove.rs': 'snapshot',

@@ -3,6 +3,9 @@
 //! Each product module has its fuzzers in the file of the same name. `bounded` runs them for a
 //! fixed number of inputs in `cargo test`, and `guided` runs them under libFuzzer.
 
+// Not in Cargo.toml, where they would also apply to the code that libFuzzer's macros generate.
+#![deny(warnings, clippy::undocumented_unsafe_blocks)]
+
 #[cfg(test)]
 mod bounded;
 mod command;

@@ -9,7 +9,7 @@
 
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use super::request::value_or_null;
-use super::{Event, RedisResult, Reply, Request, command_error, strings};
+use super::{Event, RedisResult, Reply, Request, command_error};
 
 /// The meaning of a time argument: seconds or milliseconds, and a duration or a Unix time. The
 /// constants are named after the options of SET.
@@ -144,8 +144,8 @@ pub(super) fn expire(
 }
 
 pub(super) fn persist(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
-    // `value_or_empty` returns the value and its expiry time.
-    let has_ttl = strings::value_or_empty(request, key)?.1.is_some();
+    let entry = request.keys.get(key)?;
+    let has_ttl = entry.is_some_and(|entry| entry.expires.is_some());
     if has_ttl {
         request.keys.set_expiry(key, None, Event::Persist)?;
     }

@@ -9,8 +9,9 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::error::{EngineError, ErrorCode};
 
@@ -352,5 +353,30 @@ impl Response {
         self.bytes[4..8].copy_from_slice(&self.tag.to_le_bytes());
         self.bytes[8..12].copy_from_slice(&u32::from(self.status).to_le_bytes());
         self.bytes
+    }
+}
+
+/// The queues through which each JavaScript thread receives completed work, listed here so that all
+/// threads can be woken.
+#[derive(Default)]
+pub(crate) struct Subscribers(RwLock<Vec<Weak<CompletionQueues>>>);
+
+impl Subscribers {
+    pub fn add(&self, queues: &Arc<CompletionQueues>) {
+        let mut list = self.0.write();
+        list.retain(|weak| weak.strong_count() > 0);
+        list.push(Arc::downgrade(queues));
+    }
+
+    pub fn for_each(&self, action: impl Fn(&CompletionQueues)) {
+        self.0
+            .read()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|queues| action(&queues));
+    }
+
+    pub fn wake_all(&self) {
+        self.for_each(CompletionQueues::wake);
     }
 }

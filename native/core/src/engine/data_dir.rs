@@ -1,32 +1,63 @@
-//! Creates the data directory, and detects when it is deleted or replaced while the engine runs.
+//! The data directory: the names in it, its creation, and a check that it has not been deleted or
+//! replaced while the engine runs.
 //!
 //! Writes and syncs to a deleted file still succeed, but the data disappears when the process
 //! exits. Without this check, acknowledged writes would be lost silently.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
-use super::identity::Identity;
-use super::lock::{LOCK_FILE, io_error};
-use super::open::{LOG_DIR, STORE_DIR};
+use super::os_error::io_error;
 use crate::sys::FileSystem;
+
+pub(super) const LOG_DIR: &str = "log";
+pub(super) const STORE_DIR: &str = "store";
+pub(super) const SNAPSHOT_DIR: &str = "snapshots";
+pub const IDENTITY_FILE: &str = "identity";
+pub const LOCK_FILE: &str = "LOCK";
+/// The marker file that exists while a restore is in progress.
+pub const RESTORING_FILE: &str = "restoring";
+
+/// A data directory, on the real file system or an in-memory one.
+#[derive(Clone)]
+pub(crate) struct DataDir {
+    fs: Arc<dyn FileSystem>,
+    path: PathBuf,
+}
+
+impl DataDir {
+    pub fn new(fs: Arc<dyn FileSystem>, path: PathBuf) -> Self {
+        Self { fs, path }
+    }
+
+    pub fn fs(&self) -> &dyn FileSystem {
+        &*self.fs
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
 
 /// The paths that must stay in the data directory, each with its (device, inode) id at the time the
 /// directory was opened.
 pub(crate) struct DirWatch {
+    fs: Arc<dyn FileSystem>,
     expected_ids: Vec<(PathBuf, (u64, u64))>,
 }
 
 impl DirWatch {
     /// Records the current ids. A path whose id cannot be read is not watched.
-    pub fn capture(fs: &dyn FileSystem, dir: &Path) -> DirWatch {
+    pub fn capture(fs: Arc<dyn FileSystem>, dir: &Path) -> DirWatch {
         let names = [LOCK_FILE, LOG_DIR, STORE_DIR];
         let paths = names.iter().map(|name| dir.join(name));
         let found = paths.filter_map(|path| fs.id(&path).ok().map(|id| (path, id)));
         DirWatch {
             expected_ids: found.collect(),
+            fs,
         }
     }
 
@@ -34,9 +65,9 @@ impl DirWatch {
     /// on the JavaScript thread.
     ///
     /// @throws ERAFT_FAILED if a path was deleted or replaced
-    pub fn check(&self, fs: &dyn FileSystem) -> Result<(), EngineError> {
+    pub fn check(&self) -> Result<(), EngineError> {
         for (path, expected_id) in &self.expected_ids {
-            let reason = match fs.id(path) {
+            let reason = match self.fs.id(path) {
                 Ok(found) if found != *expected_id => {
                     "it was replaced by another file or directory"
                 }
@@ -70,27 +101,6 @@ fn is_not_found(error: &io::Error) -> bool {
     )
 }
 
-/// Checks that `dir` is already an initialized data directory, that is, has the file with the
-/// node's identity.
-///
-/// @throws ERAFT_DATA_MISSING
-pub(super) fn require_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    match Identity::read(fs, dir)? {
-        Some(_) => Ok(()),
-        None => Err(no_store_error(dir)),
-    }
-}
-
-pub(super) fn no_store_error(dir: &Path) -> EngineError {
-    EngineError::detailed(
-        ErrorCode::DataMissing,
-        &format!("there is no store in {}", dir.display()),
-        "the data directory is missing or empty, but an existing store is required",
-        "check the path and that its file system is mounted; omit mustExist (--must-exist) to create a new store",
-        "nothing was created",
-    )
-}
-
 /// Creates `dir` and its missing ancestors, and syncs their parents. Otherwise a power loss could
 /// remove the directory with all its data.
 pub(super) fn create_dir_durably(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
@@ -112,4 +122,12 @@ pub(super) fn create_dir_durably(fs: &dyn FileSystem, dir: &Path) -> Result<(), 
         }
     }
     Ok(())
+}
+
+/// Durably removes the marker file, which completes the restore.
+pub(super) fn remove_restore_marker(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+    let path = dir.join(RESTORING_FILE);
+    fs.remove(&path)
+        .and_then(|()| fs.sync_dir(dir))
+        .map_err(|e| io_error(&path, &e))
 }

@@ -24,14 +24,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
-use super::identity::IDENTITY_FILE;
 use super::incarnations::INCARNATIONS_FILE;
-use super::lock::io_error;
-use super::open::{LOG_DIR, STORE_DIR};
+use super::os_error::io_error;
 use super::reserve::RESERVE_FILE;
-use super::restore::RESTORING_FILE;
-use super::snapshots::SNAPSHOT_DIR;
 use crate::sys::FileSystem;
 
 const STAGING_DIR: &str = "recovering";

@@ -3,6 +3,9 @@
 use std::fmt;
 
 use super::cause::Cause;
+use crate::snapshot::SnapshotError;
+use crate::store::StoreError;
+use crate::wal::WalError;
 
 /// The codes of `ts/base/errors.ts` that native code returns; `docs/errors.md` explains each. The
 /// discriminants are the wire codes, the numbers that are sent to JavaScript and to clients. A test
@@ -181,3 +184,47 @@ impl fmt::Display for EngineError {
 }
 
 impl std::error::Error for EngineError {}
+
+impl From<StoreError> for EngineError {
+    fn from(error: StoreError) -> Self {
+        Self::new(
+            ErrorCode::from_wire_code(error.error_code()),
+            error.to_string(),
+        )
+    }
+}
+
+impl From<SnapshotError> for EngineError {
+    fn from(error: SnapshotError) -> Self {
+        let code = match error {
+            SnapshotError::Damaged { .. } => ErrorCode::DataDamaged,
+            SnapshotError::Version { .. } => ErrorCode::DataVersion,
+            SnapshotError::Rejected { .. } => ErrorCode::BadRequest,
+            SnapshotError::DiskFull { .. } => ErrorCode::DiskFull,
+            SnapshotError::Io { .. } => ErrorCode::Io,
+        };
+        let converted = EngineError::new(code, error.to_string());
+        match error {
+            SnapshotError::Damaged { file, offset, .. } => {
+                converted.with_cause(Cause::SnapshotDamaged { file, offset })
+            }
+            _ => converted,
+        }
+    }
+}
+
+/// Converts a WAL read error into the error that the caller receives.
+pub(super) fn wal_read_error(error: &WalError) -> EngineError {
+    let code = match error {
+        WalError::Corrupted { .. } => ErrorCode::DataDamaged,
+        WalError::UnsupportedFormat { .. } => ErrorCode::DataVersion,
+        WalError::Io { .. } => ErrorCode::Io,
+        WalError::Closed => ErrorCode::Closed,
+        WalError::Panicked { .. } => ErrorCode::Failed,
+        WalError::InvalidOptions { .. } => ErrorCode::Config,
+        WalError::InvalidBatch { .. }
+        | WalError::Compacted { .. }
+        | WalError::OutOfRange { .. } => ErrorCode::BadRequest,
+    };
+    EngineError::new(code, error.to_string())
+}

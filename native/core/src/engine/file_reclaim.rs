@@ -19,13 +19,13 @@ use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::core::Core;
-use super::snapshots;
+use super::data_dir::{SNAPSHOT_DIR, STORE_DIR};
+use super::health::Health;
+use super::reserve::DiskSpace;
 use crate::sys::{FileShrinker, IO_CHUNK_BYTES, restrict_to_owner};
 
 /// How often to scan for new and unlinked files.
@@ -55,23 +55,20 @@ impl StopSignal {
 
 /// Body of the reclaim thread. Returns when the engine stops. The remaining files are then closed,
 /// which frees their space at once.
-pub(crate) fn run(core: &Core) {
-    let mut reclaimer = FileReclaimer::new(vec![
-        core.dir.join("store"),
-        snapshots::snapshot_dir_path(&core.dir),
-    ]);
-    while !core.stopped() {
+pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &StopSignal) {
+    let mut reclaimer = FileReclaimer::new(vec![dir.join(STORE_DIR), dir.join(SNAPSHOT_DIR)]);
+    while !health.stopped() {
         if reclaimer.shrinker.is_empty() {
             reclaimer.scan();
         }
         let is_truncating = reclaimer.shrinker.shrink_next_chunk();
         // On a full disk, close all queued files, which frees their space at once.
-        if core.store_full.load(Ordering::Relaxed) {
+        if disk_space.is_store_full() {
             reclaimer.shrinker.keep_newest(0);
         }
-        let mut guard = core.reclaim_signal.lock.lock();
-        if !core.stopped() {
-            core.reclaim_signal.wake.wait_for(
+        let mut guard = signal.lock.lock();
+        if !health.stopped() {
+            signal.wake.wait_for(
                 &mut guard,
                 if is_truncating {
                     TRUNCATE_INTERVAL

@@ -30,16 +30,15 @@
 //!          before it takes part (ts/multiraft/membership/membership.ts).
 //! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
 
-use std::fmt;
-use std::io;
 use std::path::Path;
+use std::{fmt, io};
 
 use super::cause::Cause;
+use super::data_dir::IDENTITY_FILE;
 use super::error::{EngineError, ErrorCode};
-use super::lock::io_error;
+use super::os_error::io_error;
 use crate::sys::{self, FileSystem};
 
-pub const IDENTITY_FILE: &str = "identity";
 pub const IDENTITY_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"eraft id";
 const VERSION: u32 = 1;

@@ -5,14 +5,12 @@ use std::io;
 use std::path::Path;
 
 use super::cause::Cause;
-use super::data_dir;
+use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, STORE_DIR, remove_restore_marker};
 use super::error::{EngineError, ErrorCode};
-use super::identity::{IDENTITY_FILE, Identity};
+use super::identity::Identity;
 use super::incarnations::{INCARNATIONS_FILE, Incarnations};
-use super::lock::io_error;
-use super::open::{LOG_DIR, STORE_DIR};
 use super::options::Options;
-use super::restore::{self, RESTORING_FILE};
+use super::os_error::io_error;
 use crate::sys::FileSystem;
 
 /// Returns true if a node has ever been started in `dir`.
@@ -52,7 +50,7 @@ pub(super) fn load_or_create_identity(
         if has_file(fs, dir, RESTORING_FILE)? {
             // A restore from a backup writes the identity file last. So the restore has completed,
             // and only its marker file remains.
-            restore::remove_restore_marker(fs, dir)?;
+            remove_restore_marker(fs, dir)?;
         }
         // Only an uninitialized node, which has never voted or acknowledged an entry, may lack a
         // log.
@@ -83,7 +81,7 @@ pub(super) fn load_or_create_identity(
     }
     // Node id 0 means "use the stored id", and none is stored.
     if options.node_id == 0 {
-        return Err(data_dir::no_store_error(dir));
+        return Err(no_store_error(dir));
     }
     let identity = Identity {
         // Identifies the cluster.
@@ -127,4 +125,25 @@ pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> En
         "nothing was changed",
     )
     .with_cause(cause)
+}
+
+/// Checks that `dir` is already an initialized data directory, that is, has the file with the
+/// node's identity.
+///
+/// @throws ERAFT_DATA_MISSING
+pub(super) fn require_store(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+    match Identity::read(fs, dir)? {
+        Some(_) => Ok(()),
+        None => Err(no_store_error(dir)),
+    }
+}
+
+pub(super) fn no_store_error(dir: &Path) -> EngineError {
+    EngineError::detailed(
+        ErrorCode::DataMissing,
+        &format!("there is no store in {}", dir.display()),
+        "the data directory is missing or empty, but an existing store is required",
+        "check the path and that its file system is mounted; omit mustExist (--must-exist) to create a new store",
+        "nothing was created",
+    )
 }

@@ -13,11 +13,16 @@
 //! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
 //! counts as empty, so peers treat the node as rolled back.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use parking_lot::{Mutex, MutexGuard};
+
+use super::data_dir::DataDir;
 use super::error::EngineError;
-use super::lock::io_error;
+use super::groups::Groups;
+use super::os_error::{io_error, write_error};
 use crate::sys::{self, FileSystem};
 
 pub const INCARNATIONS_FILE: &str = "incarnations";
@@ -123,6 +128,65 @@ impl Incarnations {
             membership_record: record.to_vec(),
             rollback_reason: String::from_utf8_lossy(rest).into_owned(),
         })
+    }
+}
+
+/// The incarnations file of an open engine. Locks are taken in the order of the fields.
+pub(crate) struct IncarnationsFile {
+    dir: DataDir,
+    /// Serializes the writes of the maintenance thread, the snapshot thread and JavaScript threads.
+    file_lock: Mutex<()>,
+    /// The groups whose logs have not been restored from their peers since this start. It begins
+    /// with all groups, and matters only while a rollback is suspected.
+    unrepaired_groups: Mutex<BTreeSet<u32>>,
+    contents: Mutex<Incarnations>,
+}
+
+impl IncarnationsFile {
+    pub fn new(dir: DataDir, contents: Incarnations, groups: &Groups) -> Self {
+        Self {
+            dir,
+            contents: Mutex::new(contents),
+            unrepaired_groups: Mutex::new(groups.ids().into_iter().collect()),
+            file_lock: Default::default(),
+        }
+    }
+
+    /// Locks the copy in memory. A change becomes durable with the next `write`.
+    pub fn lock(&self) -> MutexGuard<'_, Incarnations> {
+        self.contents.lock()
+    }
+
+    pub fn write(&self) -> io::Result<()> {
+        let _file_lock = self.file_lock.lock();
+        let incarnations = self.lock().clone();
+        incarnations.write(self.dir.fs(), self.dir.path())
+    }
+
+    pub fn suspect_rollback(&self, reason: &str, groups: &Groups) {
+        self.unrepaired_groups.lock().extend(groups.ids());
+        reason.clone_into(&mut self.lock().rollback_reason);
+    }
+
+    /// Records that the group has been repaired or removed. When no unrepaired group remains,
+    /// durably clears the rollback suspicion.
+    ///
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL
+    pub fn clear_rollback_suspicion(&self, group: u32) -> Result<(), EngineError> {
+        let _file_lock = self.file_lock.lock();
+        let mut unrepaired_groups = self.unrepaired_groups.lock();
+        unrepaired_groups.remove(&group);
+        // A non-empty `rollback_reason` means that a rollback is suspected. Clear it in a copy
+        // first, so that the suspicion remains if the write fails.
+        let mut incarnations = self.lock().clone();
+        if unrepaired_groups.is_empty()
+            && !std::mem::take(&mut incarnations.rollback_reason).is_empty()
+        {
+            let written = incarnations.write(self.dir.fs(), self.dir.path());
+            written.map_err(|error| write_error(self.dir.path(), &error))?;
+            self.lock().rollback_reason.clear();
+        }
+        Ok(())
     }
 }
 

@@ -4,11 +4,11 @@
 use std::fmt::{Display, Write};
 use std::path::Path;
 
+use super::data_dir::{IDENTITY_FILE, LOG_DIR, SNAPSHOT_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
-use super::identity::{Hex, IDENTITY_FILE, Identity};
-use super::lock::io_error;
-use super::open::{LOG_DIR, STORE_DIR, log_error, store_open_error};
-use super::snapshots::{SNAPSHOT_DIR, find_backup_defect, snapshot_error};
+use super::identity::{Hex, Identity};
+use super::os_error::{io_error, log_error, store_open_error};
+use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::{Reader, snapshot_key_from_name};
 use crate::store::{Store, inspect_store};
 use crate::sys::{FileSystem, RealFileSystem};
@@ -87,7 +87,7 @@ fn json_array(items: impl Iterator<Item = String>) -> String {
 
 /// Describes a file that holds one snapshot, or the snapshots of several shards.
 fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
-    let mut shards = Reader::open_all(fs, path).map_err(|e| snapshot_error(&e))?;
+    let mut shards = Reader::open_all(fs, path)?;
     let defect_text =
         find_backup_defect(&shards).map_or_else(String::new, |defect| defect.to_string());
     let mut object = match &mut shards[..] {
@@ -123,7 +123,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         largest_value_bytes = largest_value_bytes.max(value.len());
         is_valid
     });
-    verified.map_err(|e| snapshot_error(&e))?;
+    verified?;
     let (header, summary) = (reader.header(), reader.summary());
     let mut object = JsonObject::with_kind("snapshot");
     object
@@ -271,8 +271,7 @@ fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, Engin
         .filter(|name| snapshot_key_from_name(name).is_some());
     snapshot_names
         .map(|name| {
-            let mut reader =
-                Reader::open_single(fs, &path.join(name)).map_err(|e| snapshot_error(&e))?;
+            let mut reader = Reader::open_single(fs, &path.join(name))?;
             inspect_snapshot(&mut reader).map(JsonObject::finish)
         })
         .collect()

@@ -14,12 +14,10 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use super::cause::Cause;
+use super::data_dir::{IDENTITY_FILE, LOCK_FILE};
 use super::error::{EngineError, ErrorCode};
-use super::identity::IDENTITY_FILE;
-use super::os_error;
+use super::os_error::io_error;
 use crate::sys::{self, FileSystem, Lock};
-
-pub const LOCK_FILE: &str = "LOCK";
 
 /// The registry: the directories that this process has locked.
 static OPEN_IN_PROCESS: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
@@ -157,34 +155,4 @@ fn locked_error(dir: &Path, holder: &str) -> EngineError {
     .with_cause(Cause::Locked {
         pid: pid.filter(|_| is_local),
     })
-}
-
-/// Converts an I/O error on `path` into ERAFT_IO, with advice.
-pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
-    describe_io_error(ErrorCode::Io, path, error)
-}
-
-/// Like `io_error`, for a failed write while the node is running. Running out of space, quota, file
-/// descriptors or memory may be temporary, and becomes ERAFT_DISK_FULL, on which the caller
-/// retries.
-pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
-    let is_transient = sys::is_resource_exhaustion(error);
-    let code = if is_transient {
-        ErrorCode::DiskFull
-    } else {
-        ErrorCode::Io
-    };
-    describe_io_error(code, path, error)
-}
-
-fn describe_io_error(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
-    let reason = error.to_string();
-    EngineError::detailed(
-        code,
-        &format!("cannot use {}", path.display()),
-        &reason,
-        &os_error::remedy(&reason, Some(path)),
-        "no acknowledged write was affected",
-    )
-    .with_cause(Cause::Io(error.kind()))
 }

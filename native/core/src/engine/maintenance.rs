@@ -12,6 +12,7 @@
 //! Tested:  tests/engine/crash.rs, which crashes between any two steps.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -19,10 +20,19 @@ use parking_lot::{Condvar, Mutex};
 use rustc_hash::FxHashSet;
 
 use super::cause::Cause;
-use super::core::Core;
+use super::clock::Clock;
+use super::completions::Subscribers;
+use super::data_dir::DirWatch;
 use super::error::{EngineError, ErrorCode};
-use super::{os_error, reserve};
-use crate::store::StoreError;
+use super::groups::Groups;
+use super::health::Health;
+use super::incarnations::IncarnationsFile;
+use super::options::Options;
+use super::os_error;
+use super::reserve::DiskSpace;
+use super::snapshots::manager::SnapshotManager;
+use crate::store::{Store, StoreError};
+use crate::wal::Wal;
 
 /// How often maintenance runs without a request. Polling is needed to notice the flushes that
 /// RocksDB starts on its own when a memtable is full.
@@ -30,8 +40,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The WAL counts as idle after this long without a write.
 const LOG_IDLE_MS: u64 = 10_000;
 
-#[derive(Default)]
-pub(crate) struct Maintenance {
+/// Decides when maintenance is due, from what the other threads request and report.
+pub(crate) struct MaintenanceScheduler {
+    store: Arc<Store>,
+    disk_space: Arc<DiskSpace>,
+    memtable_bytes: u64,
+    flush_log_bytes: u64,
+    is_in_memory: bool,
+    jitter_seed: [u8; 16],
     requests: Mutex<Requests>,
     wake: Condvar,
     /// Groups whose logs have not yet been compacted as far as the Raft layer allows.
@@ -42,13 +58,10 @@ pub(crate) struct Maintenance {
     /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
     /// pending.
     flush_retry_at_ms: AtomicU64,
-    pub apply_count: AtomicU64,
     pub flush_count: AtomicU64,
     pub flush_disk_full_count: AtomicU64,
     /// The store's `written_bytes` at the last check of free space.
     written_bytes_at_space_check: AtomicU64,
-    /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
-    pub incarnations_file_lock: Mutex<()>,
     /// When to retry a failed write of the incarnations file. Zero if no retry is pending.
     incarnations_retry_at_ms: AtomicU64,
     /// The store's size on disk at the last maintenance run.
@@ -70,7 +83,28 @@ const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
 /// puts.
 const COST_PER_LOG_BYTE: usize = 16;
 
-impl Maintenance {
+impl MaintenanceScheduler {
+    pub fn new(store: Arc<Store>, disk_space: Arc<DiskSpace>, options: &Options) -> Self {
+        Self {
+            store,
+            disk_space,
+            memtable_bytes: options.memtable_bytes as u64,
+            flush_log_bytes: options.flush_log_bytes,
+            is_in_memory: options.memory_disk.is_some(),
+            jitter_seed: options.random_id(),
+            requests: Default::default(),
+            wake: Default::default(),
+            groups_to_compact: Default::default(),
+            unflushed_log_bytes: Default::default(),
+            flush_retry_at_ms: Default::default(),
+            flush_count: Default::default(),
+            flush_disk_full_count: Default::default(),
+            written_bytes_at_space_check: Default::default(),
+            incarnations_retry_at_ms: Default::default(),
+            store_bytes: Default::default(),
+        }
+    }
+
     pub fn wake_thread(&self) {
         let _guard = self.requests.lock();
         self.wake.notify_all();
@@ -95,27 +129,21 @@ impl Maintenance {
     }
 
     /// Called after each store write. Requests a flush if the memtables are large, and checks that
-    /// the disk still has space for a flush. If not, sets `is_reserve_below_target`, which is
-    /// reported as a full disk and makes the node reject new writes.
-    pub fn on_store_write(&self, core: &Core) {
-        let written = core.store.written_bytes();
+    /// the disk still has space for a flush.
+    pub fn on_store_write(&self) {
+        let written = self.store.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
         let checked_recently = (last_checked..last_checked + SPACE_CHECK_BYTES).contains(&written);
-        if checked_recently || core.options.memory_disk.is_some() {
+        if checked_recently || self.is_in_memory {
             return;
         }
         self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
-        let unflushed = core.store.unflushed_bytes();
-        if unflushed >= self.jittered_threshold(core, core.options.memtable_bytes as u64) {
+        let unflushed = self.store.unflushed_bytes();
+        if unflushed >= self.jittered_threshold(self.memtable_bytes) {
             self.request_flush();
         }
-        let is_low = reserve::is_space_low(&core.dir, unflushed);
-        if is_low {
-            core.is_reserve_below_target.store(true, Ordering::Relaxed);
-        }
-        if is_low || core.reserved_bytes.load(Ordering::Relaxed) < reserve::target_bytes(unflushed)
-        {
+        if self.disk_space.check(unflushed) {
             self.requests.lock().check_space = true;
             self.wake.notify_all();
         }
@@ -125,75 +153,28 @@ impl Maintenance {
     /// each flush. Replicas receive the same writes, so with a fixed threshold they would all
     /// flush, and be slow, at the same time. With the simulator's in-memory disk it returns `max`,
     /// because flushes there take no time.
-    fn jittered_threshold(&self, core: &Core, max: u64) -> u64 {
-        if core.options.memory_disk.is_some() {
+    fn jittered_threshold(&self, max: u64) -> u64 {
+        if self.is_in_memory {
             return max;
         }
         let mut hasher = DefaultHasher::new();
         let flush_count = self.flush_count.load(Ordering::Relaxed);
-        (core.options.random_id(), flush_count).hash(&mut hasher);
+        (self.jitter_seed, flush_count).hash(&mut hasher);
         max - hasher.finish() % (max / 2).max(1)
     }
 
     /// Counts the log entries that the store has executed (applied in memory), and requests a flush
     /// when they reach the threshold. All entries since the last flush are replayed after a crash,
     /// and a small entry can be expensive, so their cost counts as well as their size.
-    pub fn on_executed(&self, core: &Core, log_bytes: usize, cost: usize) {
+    pub fn on_executed(&self, log_bytes: usize, cost: usize) {
         let bytes = log_bytes + cost / COST_PER_LOG_BYTE;
         let unflushed = self
             .unflushed_log_bytes
             .fetch_add(bytes as u64, Ordering::Relaxed)
             + bytes as u64;
-        if unflushed >= self.jittered_threshold(core, core.options.flush_log_bytes) {
+        if unflushed >= self.jittered_threshold(self.flush_log_bytes) {
             self.unflushed_log_bytes.store(0, Ordering::Relaxed);
             self.request_flush();
-        }
-    }
-}
-
-/// Returns true if it is time to retry a flush that failed on a full disk.
-///
-/// SAFETY: the disk-full state ends when space is available again.
-/// Claim:   the store does not keep reporting a full disk after space has been freed.
-/// Why:     callers reject writes while the disk is reported full, so no write would discover the
-///          free space. The failed flush is therefore retried on a timer, and a successful flush
-///          clears the state.
-/// Tested:  tests/engine/memory_disk.rs, a_full_store_detects_free_space_without_a_new_write.
-fn is_flush_retry_due(core: &Core) -> bool {
-    let retry_at = core.maintenance.flush_retry_at_ms.load(Ordering::Relaxed);
-    retry_at != 0 && core.clock.ms() >= retry_at
-}
-
-/// Body of the maintenance thread. Returns when the engine stops.
-pub(crate) fn run(core: &Core) {
-    let mut last_log_write = LastLogWrite::default();
-    while !core.stopped() {
-        let requests = {
-            let mut requests = core.maintenance.requests.lock();
-            let idle = !requests.flush
-                && !requests.compact
-                && !requests.write_incarnations
-                && !requests.check_space;
-            if idle && !core.stopped() {
-                core.maintenance.wake.wait_for(&mut requests, POLL_INTERVAL);
-            }
-            std::mem::take(&mut *requests)
-        };
-        if !core.stopped() {
-            if requests.write_incarnations || is_incarnations_retry_due(core) {
-                write_incarnations(core);
-            }
-            let is_emergency_flush = release_reserve_if_low(core);
-            let flush = requests.flush || is_emergency_flush || is_flush_retry_due(core);
-            let reclaim = core.store.is_reclaim_due(core.clock.ms(), flush);
-            run_once(core, flush || reclaim);
-            if reclaim && !core.stopped() {
-                core.store.start_reclaim();
-            }
-            if last_log_write.is_log_idle(core) {
-                core.wal.delete_extra_spare();
-            }
-            refill_reserve(core);
         }
     }
 }
@@ -206,8 +187,7 @@ struct LastLogWrite {
 }
 
 impl LastLogWrite {
-    fn is_log_idle(&mut self, core: &Core) -> bool {
-        let (sequence, now_ms) = (core.wal.durable_seq(), core.clock.ms());
+    fn is_log_idle(&mut self, sequence: u64, now_ms: u64) -> bool {
         if sequence != self.sequence {
             (self.sequence, self.seen_at_ms) = (sequence, now_ms);
         }
@@ -215,172 +195,200 @@ impl LastLogWrite {
     }
 }
 
-/// Writes any pending change of the incarnations file when the engine closes.
-pub(super) fn on_close(core: &Core) {
-    let retry_at = &core.maintenance.incarnations_retry_at_ms;
-    let is_requested = std::mem::take(&mut core.maintenance.requests.lock().write_incarnations);
-    if is_requested || retry_at.load(Ordering::Relaxed) != 0 {
-        write_incarnations(core);
+/// The maintenance thread.
+pub(crate) struct Maintainer {
+    pub scheduler: Arc<MaintenanceScheduler>,
+    pub store: Arc<Store>,
+    pub wal: Arc<Wal>,
+    pub groups: Arc<Groups>,
+    pub snapshots: Arc<SnapshotManager>,
+    pub incarnations: Arc<IncarnationsFile>,
+    pub disk_space: Arc<DiskSpace>,
+    pub dir_watch: DirWatch,
+    pub clock: Clock,
+    pub subscribers: Arc<Subscribers>,
+    pub health: Arc<Health>,
+}
+
+impl Maintainer {
+    /// Returns true if it is time to retry a flush that failed on a full disk.
+    ///
+    /// SAFETY: the disk-full state ends when space is available again.
+    /// Claim:   the store does not keep reporting a full disk after space has been freed.
+    /// Why:     callers reject writes while the disk is reported full, so no write would discover
+    ///          the free space. The failed flush is therefore retried on a timer, and a successful
+    ///          flush clears the state.
+    /// Tested:  tests/engine/memory_disk.rs, a_full_store_detects_free_space_without_a_new_write.
+    fn is_flush_retry_due(&self) -> bool {
+        let retry_at = self.scheduler.flush_retry_at_ms.load(Ordering::Relaxed);
+        retry_at != 0 && self.clock.ms() >= retry_at
     }
-}
 
-/// Writes the incarnations file. Besides the random ids of this directory's starts, it holds the
-/// ids that peers have reported for their starts. It also holds any suspicion of a rollback, which
-/// a restart must not forget: the peer that reported the rollback may be down by then. A failed
-/// write is therefore retried until it succeeds. Stopping the node instead would lose the
-/// suspicion.
-fn write_incarnations(core: &Core) {
-    let _file_lock = core.maintenance.incarnations_file_lock.lock();
-    let incarnations = core.incarnations.lock().clone();
-    let retry_at = match incarnations.write(&*core.fs, &core.dir) {
-        Ok(()) => 0,
-        Err(_) => core.clock.ms() + POLL_INTERVAL.as_millis() as u64,
-    };
-    core.maintenance
-        .incarnations_retry_at_ms
-        .store(retry_at, Ordering::Relaxed);
-}
-
-fn is_incarnations_retry_due(core: &Core) -> bool {
-    let retry_at = &core.maintenance.incarnations_retry_at_ms;
-    (1..=core.clock.ms()).contains(&retry_at.load(Ordering::Relaxed))
-}
-
-/// Deletes the reserve file if the disk is running out of space. Returns true if it did, in which
-/// case the store must be flushed now.
-fn release_reserve_if_low(core: &Core) -> bool {
-    // A reserve file of only the base size is never deleted here, because the next start needs that
-    // space.
-    let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::BASE_RESERVE_BYTES
-        && reserve::is_space_low(&core.dir, core.store.unflushed_bytes());
-    if is_low {
-        reserve::release(&*core.fs, &core.dir);
-        core.reserved_bytes.store(0, Ordering::Relaxed);
-        core.is_reserve_below_target.store(true, Ordering::Relaxed);
-    }
-    is_low
-}
-
-/// Grows the reserve file to its target size, as far as free space allows.
-fn refill_reserve(core: &Core) {
-    let target = match &core.options.memory_disk {
-        None => reserve::target_bytes(core.store.unflushed_bytes()),
-        Some(_) => reserve::BASE_RESERVE_BYTES,
-    };
-    if core.reserved_bytes.load(Ordering::Relaxed) < target {
-        let reserved = reserve::reserve_up_to(&*core.fs, &core.dir, target);
-        core.reserved_bytes.store(reserved, Ordering::Relaxed);
-        // If the flag changes, wake the JavaScript threads (`subscribers`), so that they notice.
-        let is_short = reserved < target;
-        if core
-            .is_reserve_below_target
-            .swap(is_short, Ordering::Relaxed)
-            != is_short
-        {
-            core.subscribers.wake_all();
+    /// Body of the maintenance thread. Returns when the engine stops.
+    pub fn run(&self) {
+        let mut last_log_write = LastLogWrite::default();
+        while !self.health.stopped() {
+            let requests = {
+                let mut requests = self.scheduler.requests.lock();
+                let idle = !requests.flush
+                    && !requests.compact
+                    && !requests.write_incarnations
+                    && !requests.check_space;
+                if idle && !self.health.stopped() {
+                    self.scheduler.wake.wait_for(&mut requests, POLL_INTERVAL);
+                }
+                std::mem::take(&mut *requests)
+            };
+            if !self.health.stopped() {
+                if requests.write_incarnations || self.is_incarnations_retry_due() {
+                    self.write_incarnations();
+                }
+                let is_emergency_flush = self
+                    .disk_space
+                    .release_reserve_if_low(self.store.unflushed_bytes());
+                let flush = requests.flush || is_emergency_flush || self.is_flush_retry_due();
+                let reclaim = self.store.is_reclaim_due(self.clock.ms(), flush);
+                self.run_once(flush || reclaim);
+                if reclaim && !self.health.stopped() {
+                    self.store.start_reclaim();
+                }
+                if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
+                    self.wal.delete_extra_spare();
+                }
+                self.disk_space.refill_reserve(self.store.unflushed_bytes());
+            }
         }
     }
-}
 
-/// Runs the requested maintenance in stepped mode (the simulator's mode, without threads). Returns
-/// false if none was requested.
-pub(crate) fn step(core: &Core) -> bool {
-    let requests = std::mem::take(&mut *core.maintenance.requests.lock());
-    let flush = requests.flush || is_flush_retry_due(core);
-    let must_write_incarnations = requests.write_incarnations || is_incarnations_retry_due(core);
-    if must_write_incarnations {
-        write_incarnations(core);
+    /// Runs the requested maintenance in stepped mode (the simulator's mode, without threads).
+    /// Returns false if none was requested.
+    pub fn step(&self) -> bool {
+        let requests = std::mem::take(&mut *self.scheduler.requests.lock());
+        let flush = requests.flush || self.is_flush_retry_due();
+        let must_write_incarnations =
+            requests.write_incarnations || self.is_incarnations_retry_due();
+        if must_write_incarnations {
+            self.write_incarnations();
+        }
+        if flush || requests.compact || must_write_incarnations {
+            self.run_once(flush);
+            return true;
+        }
+        false
     }
-    if flush || requests.compact || must_write_incarnations {
-        run_once(core, flush);
-        return true;
-    }
-    false
-}
 
-fn run_once(core: &Core, flush: bool) {
-    // Stops the node if the data directory was deleted or replaced.
-    if let Err(error) = core.dir_watch.check(&*core.fs) {
-        return core.fail(error);
-    }
-    let outcome = if flush {
-        core.store.flush()
-    } else {
-        // Picks up the flushes that RocksDB has started on its own.
-        core.store.reload_flushed_indexes_if_stale()
-    };
-    match outcome {
-        Ok(()) if flush => {
-            core.maintenance
-                .flush_retry_at_ms
-                .store(0, Ordering::Relaxed);
-            core.set_store_full(false);
-            core.maintenance.flush_count.fetch_add(1, Ordering::Relaxed);
+    fn run_once(&self, flush: bool) {
+        // Stops the node if the data directory was deleted or replaced.
+        if let Err(error) = self.dir_watch.check() {
+            return self.health.fail(error);
         }
-        Ok(()) => {}
-        Err(StoreError::DiskFull { .. }) => {
-            let retry_at = core.clock.ms() + POLL_INTERVAL.as_millis() as u64;
-            core.maintenance
-                .flush_retry_at_ms
-                .store(retry_at, Ordering::Relaxed);
-            core.set_store_full(true);
-            core.maintenance
-                .flush_disk_full_count
-                .fetch_add(1, Ordering::Relaxed);
-        }
-        Err(error) => {
-            return core.fail(
-                EngineError::detailed(
-                    ErrorCode::Failed,
-                    "cannot flush the store; this node has stopped",
-                    &error.to_string(),
-                    &os_error::restart_remedy(&error.to_string()),
-                    "no acknowledged write was lost",
-                )
-                .with_cause(Cause::StoreFlushFailed),
-            );
-        }
-    };
-    compact_logs(core);
-    core.store.expire_scan_snapshots(core.clock.ms());
-    let flushed = |group| core.store.flushed_index(group);
-    // Deletes Raft snapshots that have long been unused, if their index is at most the group's
-    // flushed index.
-    core.snapshots.drop_idle(core.clock.ms(), &flushed);
-    // deletes rows that no group owns; a failure is retried next run
-    let _ = core.store.collect_garbage();
-    // Adjusts the throttling of RocksDB's own compactions, which are unrelated to log compaction.
-    core.store.update_compaction_throttle();
-    core.maintenance
-        .store_bytes
-        .store(core.store.status().bytes, Ordering::Relaxed);
-    if flush {
-        core.subscribers.wake_all();
-    }
-}
-
-/// Compacts the logs of the groups with a pending request, without visiting the other groups, and
-/// drops obsolete snapshots.
-fn compact_logs(core: &Core) {
-    let groups = std::mem::take(&mut *core.maintenance.groups_to_compact.lock());
-    for id in groups {
-        let Some(group) = core.groups.read().get(&id).cloned() else {
-            continue;
+        let outcome = if flush {
+            self.store.flush()
+        } else {
+            // Picks up the flushes that RocksDB has started on its own.
+            self.store.reload_flushed_indexes_if_stale()
         };
-        let target = group.compactable_index.load(Ordering::Relaxed);
-        let to = target.min(core.store.flushed_index(id));
-        if to > 0 {
-            core.wal.compact(id, to);
-        }
-        if to < target {
-            core.maintenance.groups_to_compact.lock().insert(id);
+        match outcome {
+            Ok(()) if flush => {
+                self.scheduler.flush_retry_at_ms.store(0, Ordering::Relaxed);
+                self.disk_space.set_store_full(false);
+                self.scheduler.flush_count.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(()) => {}
+            Err(StoreError::DiskFull { .. }) => {
+                let retry_at = self.clock.ms() + POLL_INTERVAL.as_millis() as u64;
+                self.scheduler
+                    .flush_retry_at_ms
+                    .store(retry_at, Ordering::Relaxed);
+                self.disk_space.set_store_full(true);
+                self.scheduler
+                    .flush_disk_full_count
+                    .fetch_add(1, Ordering::Relaxed);
+            }
+            Err(error) => {
+                return self.health.fail(
+                    EngineError::detailed(
+                        ErrorCode::Failed,
+                        "cannot flush the store; this node has stopped",
+                        &error.to_string(),
+                        &os_error::restart_remedy(&error.to_string()),
+                        "no acknowledged write was lost",
+                    )
+                    .with_cause(Cause::StoreFlushFailed),
+                );
+            }
+        };
+        self.compact_logs();
+        self.store.expire_scan_snapshots(self.clock.ms());
+        let flushed = |group| self.store.flushed_index(group);
+        // Deletes Raft snapshots that have long been unused, if their index is at most the group's
+        // flushed index.
+        self.snapshots.drop_idle(self.clock.ms(), &flushed);
+        // deletes rows that no group owns; a failure is retried next run
+        let _ = self.store.collect_garbage();
+        // Adjusts the throttling of RocksDB's own compactions, which are unrelated to log
+        // compaction.
+        self.store.update_compaction_throttle();
+        self.scheduler
+            .store_bytes
+            .store(self.store.status().bytes, Ordering::Relaxed);
+        if flush {
+            self.subscribers.wake_all();
         }
     }
-    // Stops receiving Raft snapshots that the applied state already covers.
-    let applied = |group| core.store.applied(group).index;
-    core.snapshots.cancel_obsolete_receives(&applied);
-    // Deletes unused snapshots that are older than the start of their group's log.
-    let first_index = |group| core.wal.group(group).map_or(0, |log| log.first_index);
-    core.snapshots
-        .drop_compacted(&|group| first_index(group).saturating_sub(1));
+
+    /// Compacts the logs of the groups with a pending request, without visiting the other groups,
+    /// and drops obsolete snapshots.
+    fn compact_logs(&self) {
+        let groups = std::mem::take(&mut *self.scheduler.groups_to_compact.lock());
+        for id in groups {
+            let Some(group) = self.groups.get(id) else {
+                continue;
+            };
+            let target = group.compactable_index.load(Ordering::Relaxed);
+            let to = target.min(self.store.flushed_index(id));
+            if to > 0 {
+                self.wal.compact(id, to);
+            }
+            if to < target {
+                self.scheduler.groups_to_compact.lock().insert(id);
+            }
+        }
+        // Stops receiving Raft snapshots that the applied state already covers.
+        let applied = |group| self.store.applied(group).index;
+        self.snapshots.cancel_obsolete_receives(&applied);
+        // Deletes unused snapshots that are older than the start of their group's log.
+        let first_index = |group| self.wal.group(group).map_or(0, |log| log.first_index);
+        self.snapshots
+            .drop_compacted(&|group| first_index(group).saturating_sub(1));
+    }
+
+    /// Writes the incarnations file. Besides the random ids of this directory's starts, it holds
+    /// the ids that peers have reported for their starts. It also holds any suspicion of a
+    /// rollback, which a restart must not forget: the peer that reported the rollback may be down
+    /// by then. A failed write is therefore retried until it succeeds. Stopping the node instead
+    /// would lose the suspicion.
+    fn write_incarnations(&self) {
+        let retry_at = match self.incarnations.write() {
+            Ok(()) => 0,
+            Err(_) => self.clock.ms() + POLL_INTERVAL.as_millis() as u64,
+        };
+        self.scheduler
+            .incarnations_retry_at_ms
+            .store(retry_at, Ordering::Relaxed);
+    }
+
+    fn is_incarnations_retry_due(&self) -> bool {
+        let retry_at = &self.scheduler.incarnations_retry_at_ms;
+        (1..=self.clock.ms()).contains(&retry_at.load(Ordering::Relaxed))
+    }
+
+    /// Writes any pending change of the incarnations file when the engine closes.
+    pub fn on_close(&self) {
+        let retry_at = &self.scheduler.incarnations_retry_at_ms;
+        let is_requested = std::mem::take(&mut self.scheduler.requests.lock().write_incarnations);
+        if is_requested || retry_at.load(Ordering::Relaxed) != 0 {
+            self.write_incarnations();
+        }
+    }
 }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::data_dir::{IDENTITY_FILE, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
-use super::identity::IDENTITY_FILE;
 use super::incarnations::Incarnations;
-use super::open::STORE_DIR;
 use crate::store::MemoryDisk;
 use crate::sys::MemoryFileSystem;
 
@@ -31,7 +30,7 @@ pub(crate) fn disk(name: &str) -> Result<NamedDisk, EngineError> {
     if let Some(disk) = disks.get(name) {
         return Ok(disk.clone());
     }
-    let store = MemoryDisk::new().map_err(|e| super::core::store_error(&e))?;
+    let store = MemoryDisk::new()?;
     let disk = NamedDisk {
         files: Arc::new(MemoryFileSystem::new()),
         store,
@@ -96,7 +95,7 @@ pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
     let copy = NamedDisk {
         // `clean_copy` treats all writes as synced, as after a clean shutdown.
         files: Arc::new(files.clean_copy()),
-        store: store.map_err(|e| super::core::store_error(&e))?,
+        store: store?,
     };
     DISKS.lock().insert(to.to_owned(), copy);
     Ok(())

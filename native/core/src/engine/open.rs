@@ -4,39 +4,39 @@
 //! Formatting is crash-safe because the identity file is made durable before the WAL and the store
 //! are created. A directory with data but no identity file was therefore damaged externally.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashSet;
 
 use super::cause::Cause;
-use super::core::{Clock, Core, CoreDeps, Group, Subscribers, store_error};
-use super::error::{EngineError, ErrorCode};
+use super::clock::Clock;
+use super::completions::Subscribers;
+use super::data_dir::{self, DataDir, DirWatch, LOG_DIR, STORE_DIR};
+use super::error::EngineError;
+use super::groups::{Group, Groups, META_GROUP};
 use super::identity::Identity;
 use super::identity_check::{
     begin_incarnation, has_identity_file, incomplete_dir_error, load_or_create_identity,
+    require_store,
 };
+use super::incarnations::Incarnations;
 use super::lock::DirLock;
 use super::memory_disk::{self, NamedDisk};
 use super::options::Options;
-use super::snapshots::Catalog;
-use super::{data_dir, dir_swap, os_error, reconcile, repair, reserve};
-use crate::store::{AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
+use super::os_error::{log_error, store_open_error};
+use super::snapshots::catalog::Catalog;
+use super::{dir_swap, reconcile, repair, reserve};
+use crate::store::{AppliedPosition, MemoryDisk, Store, StoreLimits, StoreOptions};
 use crate::sys::{FileSystem, RealFileSystem};
-use crate::wal::{Damage, GroupState, Wal, WalError, WalOptions};
+use crate::wal::{Damage, GroupState, Wal, WalOptions};
 
-pub(super) const LOG_DIR: &str = "log";
-pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
 /// WAL segments normally grow with the WAL. If the store flushes very often, they start to grow
 /// only once the WAL exceeds this size. Such a WAL usually stays small, and so opens quickly.
 const SMALL_WAL_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
-/// The id of the meta group: the Raft group that holds the cluster's metadata, and all keys until
-/// the first split.
-pub const META_GROUP: u32 = 1;
 
 /// The state of one group in the WAL and the store at startup.
 #[derive(Clone, Debug)]
@@ -50,8 +50,27 @@ pub struct GroupRecovery {
     pub store_ahead: bool,
 }
 
+/// A locked data directory after crash recovery.
+pub(crate) struct OpenedDir {
+    pub dir: DataDir,
+    pub dir_watch: DirWatch,
+    pub identity: Identity,
+    pub incarnations: Incarnations,
+    pub groups: Groups,
+    pub catalog: Catalog,
+    /// The size of the reserve file.
+    pub reserved_bytes: u64,
+    pub wal: Wal,
+    pub store: Store,
+    pub lock: DirLock,
+}
+
 /// Opens the data directory, or formats it if it is empty.
-pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
+pub(crate) fn open(
+    options: &Options,
+    clock: &Clock,
+    subscribers: &Arc<Subscribers>,
+) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let in_memory_disk = options
         .memory_disk
@@ -66,7 +85,7 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     // directory swap. A swap installs the directory that was rebuilt after a quorum loss, and is
     // completed below.
     if options.must_exist && !dir_swap::has_pending_swap(&*fs, &dir)? {
-        data_dir::require_store(&*fs, &dir)?;
+        require_store(&*fs, &dir)?;
     }
     data_dir::create_dir_durably(&*fs, &dir)?;
     let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
@@ -77,41 +96,42 @@ pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), Engin
     if is_formatted {
         reserve::release(&*fs, &dir);
     }
-    let opened = open_locked(options, dir.clone(), fs.clone(), in_memory_disk, lock);
+    let mut opened = open_locked(
+        options,
+        clock,
+        subscribers,
+        fs.clone(),
+        in_memory_disk,
+        lock,
+    );
     if is_formatted || opened.is_ok() {
         let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::BASE_RESERVE_BYTES);
-        if let Ok((core, _)) = &opened {
-            core.reserved_bytes.store(reserved, Ordering::Relaxed);
+        if let Ok((opened, _)) = &mut opened {
+            opened.reserved_bytes = reserved;
         }
     }
     opened
 }
 
 fn open_locked(
-    options: Options,
-    dir: PathBuf,
+    options: &Options,
+    clock: &Clock,
+    subscribers: &Arc<Subscribers>,
     fs: Arc<dyn FileSystem>,
     in_memory_disk: Option<NamedDisk>,
     lock: DirLock,
-) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
-    let identity = load_or_create_identity(&*fs, &dir, &options)?;
+) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
+    let dir = options.dir.clone();
+    let identity = load_or_create_identity(&*fs, &dir, options)?;
     // Records this start, so that peers can detect a rollback to an older copy of the directory.
-    let incarnations = begin_incarnation(&*fs, &dir, &options)?;
-    // `stepped` is the simulator's mode: there are no threads, and the caller drives the work.
-    let clock = if options.stepped {
-        Clock::Simulated(Arc::new(AtomicU64::new(0)))
-    } else {
-        Clock::Real(Instant::now())
-    };
-    // The JavaScript threads to wake when background work completes.
-    let subscribers = Arc::new(Subscribers::default());
+    let incarnations = begin_incarnation(&*fs, &dir, options)?;
     let store = open_store(
         &dir,
-        &options,
+        options,
         &identity,
         in_memory_disk.map(|disk| disk.store),
     )?;
-    let open_wal = || open_log(&fs, &dir, &options, &clock, &subscribers, &store);
+    let open_wal = || open_log(&fs, &dir, options, clock, subscribers, &store);
     // Also completes operations that a crash has interrupted.
     let (wal, mut logs) =
         reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
@@ -133,26 +153,19 @@ fn open_locked(
     }
     // The catalog lists the Raft snapshot files.
     let catalog = Catalog::load(&*fs, &dir, &|group| store.applied(group).index)?;
-    let groups = recovered
-        .iter()
-        .map(|recovery| (recovery.log.group, Arc::new(group_from_recovery(recovery))))
-        .collect::<FxHashMap<_, _>>();
-    let deps = CoreDeps {
-        options,
-        dir,
-        fs,
-        clock,
+    let opened = OpenedDir {
+        dir_watch: DirWatch::capture(fs.clone(), &dir),
+        dir: DataDir::new(fs, dir),
         identity,
         incarnations,
-        groups,
-        subscribers,
+        groups: Groups::new(recovered.iter().map(group_from_recovery)),
+        catalog,
+        reserved_bytes: 0,
         wal,
         store,
         lock,
     };
-    let core = Core::new(deps);
-    *core.snapshots.catalog.lock() = catalog;
-    Ok((core, recovered))
+    Ok((opened, recovered))
 }
 
 fn group_from_recovery(recovered: &GroupRecovery) -> Group {
@@ -306,62 +319,4 @@ fn check_log_matches_store(
             Ok(GroupRecovery { applied, flushed, log, store_ahead: false })
         })
         .collect()
-}
-
-pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
-    let summary = format!("cannot open the log in {}", path.display());
-    let io_remedy = os_error::remedy(&error.to_string(), Some(path));
-    let (code, remedy) = match error {
-        WalError::Corrupted { .. } => (
-            ErrorCode::DataDamaged,
-            "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
-             change, or restore the whole data directory from a backup",
-        ),
-        WalError::UnsupportedFormat { .. } => (
-            ErrorCode::DataVersion,
-            "use the version of eraft that wrote it, or a newer one",
-        ),
-        WalError::Io { .. } => (ErrorCode::Io, &*io_remedy),
-        WalError::InvalidOptions { .. } => (ErrorCode::Config, "correct the log size options"),
-        _ => (
-            ErrorCode::Failed,
-            "start again; if that does not help, report it as a bug",
-        ),
-    };
-    EngineError::detailed(
-        code,
-        &summary,
-        &error.to_string(),
-        remedy,
-        "no acknowledged write was affected",
-    )
-}
-
-pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
-    let summary = format!("cannot open the store in {}", path.display());
-    let converted = store_error(error);
-    let io_remedy = os_error::remedy(&converted.message, Some(path));
-    let (code, remedy) = match error {
-        StoreError::IdentityMismatch => (
-            ErrorCode::DataMismatch,
-            "use the log and the store of the same node",
-        ),
-        StoreError::UnsupportedFormat { .. } => (
-            ErrorCode::DataVersion,
-            "use the version of eraft that wrote it, or a newer one",
-        ),
-        StoreError::Corrupted { .. } => (ErrorCode::DataDamaged, "restore a backup"),
-        StoreError::Io { .. } | StoreError::DiskFull { .. } => (ErrorCode::Io, &*io_remedy),
-        _ => (
-            converted.code,
-            "start again; if that does not help, report it as a bug",
-        ),
-    };
-    EngineError::detailed(
-        code,
-        &summary,
-        &converted.message,
-        remedy,
-        "no acknowledged write was affected",
-    )
 }

@@ -3,6 +3,8 @@
 
 use std::path::PathBuf;
 
+use super::error::{EngineError, ErrorCode};
+
 pub use crate::store::Compression;
 
 #[derive(Clone)]
@@ -105,4 +107,35 @@ impl Options {
                 .expect("eight bytes"),
         )
     }
+}
+
+pub(super) fn validate_options(options: &Options) -> Result<(), EngineError> {
+    let require = |condition: bool, message: &str| {
+        if condition {
+            Ok(())
+        } else {
+            Err(EngineError::new(ErrorCode::Config, message))
+        }
+    };
+    require(
+        options.stepped || options.read_threads > 0,
+        "readThreads must be at least 1",
+    )?;
+    require(options.read_threads <= 64, "readThreads must be at most 64")?;
+    require(
+        options.queue_bytes_max > 0,
+        "queueBytesMax must be positive",
+    )?;
+    require(
+        options.results_bytes_max > 0,
+        "resultsBytesMax must be positive",
+    )?;
+    require(
+        options.responses_bytes_max > 0,
+        "responsesBytesMax must be positive",
+    )?;
+    require(
+        options.flush_log_bytes > 0,
+        "flushLogBytes must be positive",
+    )
 }

@@ -1,9 +1,14 @@
 //! Chooses the advice for an error of the operating system. Every message about a failed system
 //! call takes its advice from here, so that the advice always fits the cause.
 
+use std::io;
 use std::path::Path;
 
+use super::cause::Cause;
+use super::error::{EngineError, ErrorCode};
+use crate::store::StoreError;
 use crate::sys;
+use crate::wal::WalError;
 
 /// Returns the next step for the operator. `reason` is the text of the error, and `path` is the
 /// file or directory that was in use, if it is known.
@@ -46,4 +51,92 @@ fn permission_remedy(path: Option<&Path>) -> String {
              and all its files"
         ),
     }
+}
+
+/// Converts an I/O error on `path` into ERAFT_IO, with advice.
+pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
+    describe_io_error(ErrorCode::Io, path, error)
+}
+
+/// Like `io_error`, for a failed write while the node is running. Running out of space, quota, file
+/// descriptors or memory may be temporary, and becomes ERAFT_DISK_FULL, on which the caller
+/// retries.
+pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
+    let is_transient = sys::is_resource_exhaustion(error);
+    let code = if is_transient {
+        ErrorCode::DiskFull
+    } else {
+        ErrorCode::Io
+    };
+    describe_io_error(code, path, error)
+}
+
+fn describe_io_error(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
+    let reason = error.to_string();
+    EngineError::detailed(
+        code,
+        &format!("cannot use {}", path.display()),
+        &reason,
+        &remedy(&reason, Some(path)),
+        "no acknowledged write was affected",
+    )
+    .with_cause(Cause::Io(error.kind()))
+}
+
+pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
+    let summary = format!("cannot open the log in {}", path.display());
+    let io_remedy = remedy(&error.to_string(), Some(path));
+    let (code, remedy) = match error {
+        WalError::Corrupted { .. } => (
+            ErrorCode::DataDamaged,
+            "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
+             change, or restore the whole data directory from a backup",
+        ),
+        WalError::UnsupportedFormat { .. } => (
+            ErrorCode::DataVersion,
+            "use the version of eraft that wrote it, or a newer one",
+        ),
+        WalError::Io { .. } => (ErrorCode::Io, &*io_remedy),
+        WalError::InvalidOptions { .. } => (ErrorCode::Config, "correct the log size options"),
+        _ => (
+            ErrorCode::Failed,
+            "start again; if that does not help, report it as a bug",
+        ),
+    };
+    EngineError::detailed(
+        code,
+        &summary,
+        &error.to_string(),
+        remedy,
+        "no acknowledged write was affected",
+    )
+}
+
+pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
+    let summary = format!("cannot open the store in {}", path.display());
+    let message = error.to_string();
+    let io_remedy = remedy(&message, Some(path));
+    let (code, remedy) = match error {
+        StoreError::IdentityMismatch => (
+            ErrorCode::DataMismatch,
+            "use the log and the store of the same node",
+        ),
+        StoreError::UnsupportedFormat { .. } => (
+            ErrorCode::DataVersion,
+            "use the version of eraft that wrote it, or a newer one",
+        ),
+        StoreError::Corrupted { .. } => (ErrorCode::DataDamaged, "restore a backup"),
+        StoreError::Io { .. } | StoreError::DiskFull { .. } => (ErrorCode::Io, &*io_remedy),
+        _ => (
+            ErrorCode::from_wire_code(error.error_code()),
+            "start again; if that does not help, report it as a bug",
+        ),
+    };
+    EngineError::detailed(
+        code,
+        &summary,
+        &message,
+        remedy,
+        "no acknowledged write was affected",
+    )
 }

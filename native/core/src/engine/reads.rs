@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::clock::Clock;
 use super::completions::{CompletionQueues, Response};
-use super::core::{Core, store_error};
-use super::error::{EngineError, ErrorCode};
-use super::snapshots;
+use super::error::{EngineError, wal_read_error};
+use super::health::Health;
+use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::SnapshotId;
-use crate::store::{ReadSnapshot, ReadTier};
-use crate::wal::WalError;
+use crate::store::{ReadSnapshot, ReadTier, Store, StoreError};
+use crate::wal::Wal;
 
 pub(crate) enum ReadRequest {
     /// An encoded `ReadBatch` of point reads, and the RocksDB snapshot to read them from.
@@ -117,102 +118,228 @@ impl ReadQueue {
     }
 }
 
-/// Body of a read thread. Returns when the engine stops.
-pub(crate) fn run(core: &Core) {
-    while !core.stopped() {
-        let job = {
-            let mut jobs = core.read_queue.jobs.lock();
-            match jobs.pop_front() {
-                Some(job) => job,
-                None if core.stopped() => return,
-                None => {
-                    core.read_queue.wake.wait(&mut jobs);
-                    continue;
-                }
+/// The outcome of `EngineHandle::read`.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ReadOutcome {
+    /// This many bytes were written to `out`. They hold the responses to a prefix of the request
+    /// frames.
+    Written(usize),
+    /// Nothing was done, because the first response needs an `out` of this many bytes.
+    NeedsBytes(usize),
+}
+
+/// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
+/// bytes.
+const FRAME_HEADER_BYTES: usize = 8;
+
+/// Maximum value bytes that one `read` call examines on the caller's thread (about 2 ms of work). A
+/// `ReadBatch` that needs more goes to the background read threads.
+const INLINE_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Serves the requests in a `ReadQueue`.
+pub(crate) struct ReadPool {
+    pub read_queue: Arc<ReadQueue>,
+    pub store: Arc<Store>,
+    pub wal: Arc<Wal>,
+    pub snapshots: Arc<SnapshotManager>,
+    pub clock: Clock,
+    pub health: Arc<Health>,
+}
+
+impl ReadPool {
+    /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
+    /// See `EngineHandle::read`. `scratch` is a reusable buffer.
+    pub fn read_frames(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+        scratch: &mut Vec<u8>,
+        completions: &Arc<CompletionQueues>,
+    ) -> Result<ReadOutcome, EngineError> {
+        // `None` if the group has no state on this node.
+        let snapshot = self.store.read_snapshot(group);
+        scratch.clear();
+        let mut later_responses = Vec::new();
+        let mut largest_response = FRAME_HEADER_BYTES;
+        let mut read_budget = INLINE_READ_BYTES_MAX;
+        for frame in Frames(frames) {
+            let start = scratch.len();
+            // Stop early if the next response probably does not fit, judging by the largest so
+            // far, or if half of `read_budget` is spent. A batch that is started and then does
+            // not fit would have to be read again.
+            if start > 0
+                && (start + largest_response > out.len() || read_budget < INLINE_READ_BYTES_MAX / 2)
+            {
+                break;
             }
+            let (tag, batch) = frame?;
+            scratch.resize(start + FRAME_HEADER_BYTES, 0);
+            // `Ok(None)`: served from memory. `Ok(Some(snapshot))`: left to a read thread.
+            let outcome = match &snapshot {
+                None => Err(StoreError::WrongShard),
+                Some(snapshot) => {
+                    let outcome =
+                        self.store
+                            .read_cached_within(snapshot, batch, &mut read_budget, scratch);
+                    outcome.map(|done| (!done).then(|| snapshot.clone()))
+                }
+            };
+            if !matches!(outcome, Ok(None)) {
+                scratch.truncate(start + FRAME_HEADER_BYTES);
+            }
+            finish_frame(scratch, start, tag);
+            if scratch.len() > out.len() {
+                if start == 0 {
+                    return Ok(ReadOutcome::NeedsBytes(scratch.len()));
+                }
+                scratch.truncate(start);
+                break;
+            }
+            largest_response = largest_response.max(scratch.len() - start);
+            match outcome {
+                Ok(None) => {}
+                Ok(Some(snapshot)) => later_responses.push((tag, Ok((snapshot, batch)))),
+                Err(error) => later_responses.push((tag, Err(EngineError::from(error)))),
+            }
+        }
+        out[..scratch.len()].copy_from_slice(scratch);
+        for (tag, batch) in later_responses {
+            match batch {
+                Err(error) => completions.push_response(
+                    Response::from_error(tag, &error),
+                    /* reserved bytes */ None,
+                ),
+                Ok((snapshot, batch)) => self.read_queue.submit(
+                    ReadRequest::Read {
+                        snapshot,
+                        batch: batch.to_vec(),
+                    },
+                    tag,
+                    completions,
+                ),
+            }
+        }
+        Ok(ReadOutcome::Written(scratch.len()))
+    }
+
+    /// Body of a read thread. Returns when the engine stops.
+    pub fn run(&self) {
+        while !self.health.stopped() {
+            let job = {
+                let mut jobs = self.read_queue.jobs.lock();
+                match jobs.pop_front() {
+                    Some(job) => job,
+                    None if self.health.stopped() => return,
+                    None => {
+                        self.read_queue.wake.wait(&mut jobs);
+                        continue;
+                    }
+                }
+            };
+            // Backpressure: wait while the JavaScript thread has too many uncollected responses.
+            job.completions
+                .wait_for_responses_capacity(&|| self.health.stopped());
+            self.serve(job);
+        }
+    }
+
+    /// Serves the oldest request on the calling thread. The simulator calls this instead of running
+    /// read threads. Returns false if there is no request.
+    pub fn step(&self) -> bool {
+        let job = self.read_queue.jobs.lock().pop_front();
+        let had_job = job.is_some();
+        if let Some(job) = job {
+            self.serve(job);
+        }
+        had_job
+    }
+
+    fn serve(&self, job: Job) {
+        let mut response = Response::new(job.tag);
+        let outcome = match job.request {
+            ReadRequest::Read { snapshot, batch } => self
+                .store
+                // `ReadTier::All` allows reading from disk, not only from caches.
+                .read(&snapshot, &batch, ReadTier::All, &mut response.bytes)
+                .map(drop)
+                .map_err(EngineError::from),
+            ReadRequest::Scan { group, request } => self
+                .store
+                .scan(group, &request, self.clock.ms(), &mut response.bytes)
+                .map_err(EngineError::from),
+            ReadRequest::Changes { group, request } => self
+                .store
+                .changes(group, &request, &mut response.bytes)
+                .map_err(EngineError::from),
+            ReadRequest::Expired { group } => self
+                .store
+                .find_expired_keys(group, &mut response.bytes)
+                .map_err(EngineError::from),
+            ReadRequest::MeasureSize {
+                group,
+                start_key,
+                bytes,
+            } => self
+                .store
+                .measure_live_bytes(group, &start_key, bytes, &mut response.bytes)
+                .map_err(EngineError::from),
+            ReadRequest::LogEntries {
+                group,
+                from,
+                to,
+                bytes_max,
+            } => self
+                .wal
+                .read(group, from, to, bytes_max)
+                .map(|records| response.bytes.extend_from_slice(&records))
+                .map_err(|e| wal_read_error(&e)),
+            ReadRequest::SnapshotPart {
+                id,
+                part_number: number,
+                ..
+            } => self.snapshots.read_part(&id, number, &mut response.bytes),
         };
-        // Backpressure: wait while the JavaScript thread has too many uncollected responses.
+        if let Err(error) = outcome {
+            response = Response::from_error(job.tag, &error);
+        }
         job.completions
-            .wait_for_responses_capacity(&|| core.stopped());
-        serve(core, job);
+            .push_response(response, Some(job.reserved_bytes));
     }
 }
 
-/// Serves the oldest request on the calling thread. The simulator calls this instead of running
-/// read threads. Returns false if there is no request.
-pub(crate) fn step(core: &Core) -> bool {
-    let job = core.read_queue.jobs.lock().pop_front();
-    let had_job = job.is_some();
-    if let Some(job) = job {
-        serve(core, job);
-    }
-    had_job
+/// Fills in the header of the last frame in `bytes`, which begins at `start`, and pads the frame.
+fn finish_frame(bytes: &mut Vec<u8>, start: usize, tag: u32) {
+    let length = bytes.len() - start - FRAME_HEADER_BYTES;
+    bytes.resize(bytes.len().next_multiple_of(8), 0);
+    bytes[start..start + 4].copy_from_slice(&(length as u32).to_le_bytes());
+    bytes[start + 4..start + 8].copy_from_slice(&tag.to_le_bytes());
 }
 
-fn serve(core: &Core, job: Job) {
-    let mut response = Response::new(job.tag);
-    let outcome = match job.request {
-        ReadRequest::Read { snapshot, batch } => core
-            .store
-            // `ReadTier::All` allows reading from disk, not only from caches.
-            .read(&snapshot, &batch, ReadTier::All, &mut response.bytes)
-            .map(drop)
-            .map_err(|e| store_error(&e)),
-        ReadRequest::Scan { group, request } => core
-            .store
-            .scan(group, &request, core.clock.ms(), &mut response.bytes)
-            .map_err(|e| store_error(&e)),
-        ReadRequest::Changes { group, request } => core
-            .store
-            .changes(group, &request, &mut response.bytes)
-            .map_err(|e| store_error(&e)),
-        ReadRequest::Expired { group } => core
-            .store
-            .find_expired_keys(group, &mut response.bytes)
-            .map_err(|e| store_error(&e)),
-        ReadRequest::MeasureSize {
-            group,
-            start_key,
-            bytes,
-        } => core
-            .store
-            .measure_live_bytes(group, &start_key, bytes, &mut response.bytes)
-            .map_err(|e| store_error(&e)),
-        ReadRequest::LogEntries {
-            group,
-            from,
-            to,
-            bytes_max,
-        } => core
-            .wal
-            .read(group, from, to, bytes_max)
-            .map(|records| response.bytes.extend_from_slice(&records))
-            .map_err(|e| wal_read_error(&e)),
-        ReadRequest::SnapshotPart {
-            id,
-            part_number: number,
-            ..
-        } => snapshots::read_part(core, &id, number, &mut response.bytes),
-    };
-    if let Err(error) = outcome {
-        response = Response::from_error(job.tag, &error);
-    }
-    job.completions
-        .push_response(response, Some(job.reserved_bytes));
-}
+/// Iterates over `{ length u32, tag u32, bytes, padding to 8 }` frames, yielding `(tag, bytes)`.
+struct Frames<'a>(&'a [u8]);
 
-/// Converts a WAL read error into the error that the caller receives.
-pub(super) fn wal_read_error(error: &WalError) -> EngineError {
-    let code = match error {
-        WalError::Corrupted { .. } => ErrorCode::DataDamaged,
-        WalError::UnsupportedFormat { .. } => ErrorCode::DataVersion,
-        WalError::Io { .. } => ErrorCode::Io,
-        WalError::Closed => ErrorCode::Closed,
-        WalError::Panicked { .. } => ErrorCode::Failed,
-        WalError::InvalidOptions { .. } => ErrorCode::Config,
-        WalError::InvalidBatch { .. }
-        | WalError::Compacted { .. }
-        | WalError::OutOfRange { .. } => ErrorCode::BadRequest,
-    };
-    EngineError::new(code, error.to_string())
+impl<'a> Iterator for Frames<'a> {
+    type Item = Result<(u32, &'a [u8]), EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let remaining = std::mem::take(&mut self.0);
+        let truncated =
+            || EngineError::bad_request("read: a frame extends past the end of the buffer");
+        let Some(header) = remaining.get(..FRAME_HEADER_BYTES) else {
+            return Some(Err(truncated()));
+        };
+        let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]) as usize;
+        let tag = u32::from_le_bytes([header[4], header[5], header[6], header[7]]);
+        let Some(bytes) = remaining.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length) else {
+            return Some(Err(truncated()));
+        };
+        self.0 = remaining
+            .get((FRAME_HEADER_BYTES + length).next_multiple_of(8)..)
+            .unwrap_or_default();
+        Some(Ok((tag, bytes)))
+    }
 }

@@ -17,13 +17,13 @@
 
 use std::path::Path;
 
-use super::core::store_error;
+use super::data_dir::LOG_DIR;
 use super::durable::await_durable;
 use super::error::{EngineError, ErrorCode};
-use super::open::{LOG_DIR, log_error};
-use super::os_error;
+use super::os_error::{self, log_error};
 use super::replay::replay;
-use super::snapshots::{apply_pending_log_bases, remove_snapshot_files};
+use super::snapshots::files::remove_snapshot_files;
+use super::snapshots::log_base::apply_pending_log_bases;
 use crate::command::Split;
 use crate::record::{self, KIND_SPLIT};
 use crate::store::Store;
@@ -106,7 +106,7 @@ fn finish_removals(
         wal.clear_removed_group_damage(*group)
             .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
         remove_snapshot_files(fs, dir, *group)?;
-        store.finish_removal(*group).map_err(|e| store_error(&e))?;
+        store.finish_removal(*group)?;
     }
     Ok(!groups.is_empty())
 }

@@ -1,9 +1,7 @@
 //! Synchronously replays a Raft group's log into a store (the RocksDB state machine) that no other
 //! thread is using.
 
-use super::core::store_error;
-use super::error::{EngineError, ErrorCode};
-use super::reads::wal_read_error;
+use super::error::{EngineError, ErrorCode, wal_read_error};
 use crate::record;
 use crate::store::{ApplyMode, Store, StoreError};
 use crate::wal::{Wal, WalError};
@@ -46,7 +44,7 @@ pub(super) fn replay(
                 StoreError::InvalidEntry { .. } => {
                     replay_error(next_index, ErrorCode::CannotApply, &error.to_string())
                 }
-                other => store_error(&other),
+                other => EngineError::from(other),
             })?;
         if applied.index < next_index {
             return Err(replay_error(

@@ -20,8 +20,13 @@
 
 use std::io::{self, IoSlice};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use super::completions::Subscribers;
+use super::data_dir::DataDir;
 use crate::sys::{self, FileSystem, OpenMode};
+use crate::wal::Wal;
 
 pub(super) const RESERVE_FILE: &str = "reserve";
 /// The size of the reserve while little data is unflushed: the space needed to open the data
@@ -31,10 +36,108 @@ pub(super) const BASE_RESERVE_BYTES: u64 = 1024 * 1024;
 const SMALLEST_ATTEMPT_BYTES: u64 = 64 * 1024;
 const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
+/// Tracks whether the store is short of disk space, and manages the reserve file.
+pub(crate) struct DiskSpace {
+    dir: DataDir,
+    wal: Arc<Wal>,
+    subscribers: Arc<Subscribers>,
+    is_in_memory: bool,
+    /// The current size of the reserve file.
+    reserved_bytes: AtomicU64,
+    /// True if the disk has too little space for the reserve file's target size.
+    is_reserve_below_target: AtomicBool,
+    /// True while the store cannot write because the disk is full. Applying entries is retried.
+    store_full: AtomicBool,
+}
+
+impl DiskSpace {
+    pub fn new(
+        dir: DataDir,
+        wal: Arc<Wal>,
+        subscribers: Arc<Subscribers>,
+        is_in_memory: bool,
+        reserved_bytes: u64,
+    ) -> Self {
+        Self {
+            dir,
+            wal,
+            subscribers,
+            is_in_memory,
+            reserved_bytes: AtomicU64::new(reserved_bytes),
+            is_reserve_below_target: Default::default(),
+            store_full: Default::default(),
+        }
+    }
+
+    /// Records whether the store is out of disk space. While it is, the WAL releases its
+    /// preallocated space.
+    pub fn set_store_full(&self, full: bool) {
+        if self.store_full.swap(full, Ordering::Relaxed) != full {
+            self.wal.set_store_disk_full(full);
+        }
+    }
+
+    pub fn is_store_full(&self) -> bool {
+        self.store_full.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the node must reject new writes.
+    pub fn is_full(&self) -> bool {
+        self.is_store_full() || self.is_reserve_below_target.load(Ordering::Relaxed)
+    }
+
+    /// Marks the disk as full if it has no space for a flush. Returns true if the reserve file must
+    /// be released or grown.
+    pub fn check(&self, unflushed_bytes: u64) -> bool {
+        let is_low = is_space_low(self.dir.path(), unflushed_bytes);
+        if is_low {
+            self.is_reserve_below_target.store(true, Ordering::Relaxed);
+        }
+        is_low || self.reserved_bytes.load(Ordering::Relaxed) < target_bytes(unflushed_bytes)
+    }
+
+    /// Deletes the reserve file if the disk is running out of space. Returns true if it did, in
+    /// which case the store must be flushed now.
+    pub fn release_reserve_if_low(&self, unflushed_bytes: u64) -> bool {
+        // A reserve file of only the base size is never deleted here, because the next start needs
+        // that space.
+        let is_low = self.reserved_bytes.load(Ordering::Relaxed) > BASE_RESERVE_BYTES
+            && is_space_low(self.dir.path(), unflushed_bytes);
+        if is_low {
+            release(self.dir.fs(), self.dir.path());
+            self.reserved_bytes.store(0, Ordering::Relaxed);
+            self.is_reserve_below_target.store(true, Ordering::Relaxed);
+        }
+        is_low
+    }
+
+    /// Grows the reserve file to its target size, as far as free space allows.
+    pub fn refill_reserve(&self, unflushed_bytes: u64) {
+        let target = match self.is_in_memory {
+            false => target_bytes(unflushed_bytes),
+            true => BASE_RESERVE_BYTES,
+        };
+        if self.reserved_bytes.load(Ordering::Relaxed) < target {
+            let reserved = reserve_up_to(self.dir.fs(), self.dir.path(), target);
+            self.reserved_bytes.store(reserved, Ordering::Relaxed);
+            // If the flag changes, wake the JavaScript threads (`subscribers`), so that they
+            // notice.
+            let is_short = reserved < target;
+            if self
+                .is_reserve_below_target
+                .swap(is_short, Ordering::Relaxed)
+                != is_short
+            {
+                self.subscribers.wake_all();
+            }
+        }
+    }
+}
+
 /// Returns the target size of the reserve when RocksDB's memtables hold `unflushed_bytes`. Above
 /// the base size, it is rounded up and one `GROWTH_STEP_BYTES` is added, to leave room for further
 /// writes.
-pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
+fn target_bytes(unflushed_bytes: u64) -> u64 {
     match unflushed_bytes {
         0..BASE_RESERVE_BYTES => BASE_RESERVE_BYTES,
         _ => unflushed_bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES,
@@ -43,7 +146,7 @@ pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
 
 /// Returns true if the free space, not counting the reserve, is too small to flush the memtables.
 /// Always false while they hold less than `BASE_RESERVE_BYTES`.
-pub(super) fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
+fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
     unflushed_bytes >= BASE_RESERVE_BYTES
         && sys::free_bytes(dir).is_some_and(|free| free < unflushed_bytes)
 }

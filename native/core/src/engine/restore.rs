@@ -16,25 +16,25 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Engine;
 use super::cause::Cause;
-use super::core::store_error;
-use super::data_dir::create_dir_durably;
-use super::error::{EngineError, ErrorCode};
-use super::identity::{IDENTITY_FILE, Identity, xor_with_origin_id};
-use super::lock::{DirLock, LOCK_FILE, io_error};
-use super::memory_disk;
-use super::open::{LOG_DIR, META_GROUP, STORE_DIR, open_store};
-use super::options::Options;
-use super::snapshots::{
-    SNAPSHOT_DIR, applied_position_of, find_backup_defect, key_range_of, snapshot_error,
+use super::data_dir::{
+    IDENTITY_FILE, LOCK_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR, create_dir_durably,
+    remove_restore_marker,
 };
+use super::error::{EngineError, ErrorCode};
+use super::groups::META_GROUP;
+use super::identity::{Identity, xor_with_origin_id};
+use super::lifecycle::Engine;
+use super::lock::DirLock;
+use super::memory_disk;
+use super::open::open_store;
+use super::options::Options;
+use super::os_error::io_error;
+use super::snapshots::backup::find_backup_defect;
+use super::snapshots::log_base::{applied_position_of, key_range_of};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
 use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store};
 use crate::sys::{self, FileSystem, RealFileSystem};
-
-/// The marker file that exists while a restore is in progress.
-pub const RESTORING_FILE: &str = "restoring";
 
 /// A restored cluster's key revisions start this far above the backup's. The old cluster may have
 /// issued more revisions after the backup, and clients may remember them (as an ETag or in a
@@ -64,11 +64,9 @@ pub fn restore_data_dir(
         ));
     }
     let fs = file_system_for(&options)?;
-    let mut shards = Reader::open_all(&*fs, file).map_err(|e| snapshot_error(&e))?;
+    let mut shards = Reader::open_all(&*fs, file)?;
     for shard in &mut shards {
-        shard
-            .verify_all(&mut |(key, value)| Store::is_valid_row(key, value))
-            .map_err(|e| snapshot_error(&e))?;
+        shard.verify_all(&mut |(key, value)| Store::is_valid_row(key, value))?;
     }
     check_backup_complete(&shards, file)?;
     // The merged state gets the highest index, term and revision of any shard.
@@ -95,11 +93,9 @@ pub fn restore_data_dir(
             let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
             // Only the meta group's own rows, such as the user accounts, are kept.
             let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
-            load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
+            load_snapshot(store, group, &staged?, shard)?;
         }
-        store
-            .merge_shards(META_GROUP, &merged, deadlines)
-            .map_err(|e| store_error(&e))?;
+        store.merge_shards(META_GROUP, &merged, deadlines)?;
         Ok(conf)
     })
 }
@@ -203,10 +199,8 @@ pub(super) fn load_snapshot(
     let mut is_last = false;
     while !is_last {
         let checked = reader.verify_next(&mut |(key, value)| Store::is_valid_row(key, value));
-        is_last = checked.map_err(|e| snapshot_error(&e))?;
-        store
-            .add_rows(staged, &mut reader.rows().flatten())
-            .map_err(|e| store_error(&e))?;
+        is_last = checked?;
+        store.add_rows(staged, &mut reader.rows().flatten())?;
     }
     let header = reader.header();
     store
@@ -217,7 +211,7 @@ pub(super) fn load_snapshot(
             applied_position_of(header),
             /* log_base: none */ &[],
         )
-        .map_err(|e| store_error(&e))
+        .map_err(EngineError::from)
 }
 
 /// Turns the loaded state into the start of a new cluster: skips `REVISIONS_SKIPPED` revisions,
@@ -233,15 +227,7 @@ fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
     let base = LogBase::after(&applied, (applied.index, conf));
     store
         .override_applied_position(META_GROUP, applied, &base.encode())
-        .map_err(|e| store_error(&e))
-}
-
-/// Durably removes the marker file, which completes the restore.
-pub(super) fn remove_restore_marker(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    let path = dir.join(RESTORING_FILE);
-    fs.remove(&path)
-        .and_then(|()| fs.sync_dir(dir))
-        .map_err(|e| io_error(&path, &e))
+        .map_err(EngineError::from)
 }
 
 /// Lists the files in the data directory and its known subdirectories, except for the lock file.

@@ -2,109 +2,134 @@
 //! the upper keys of a *parent* Raft group to a new *child* group. This module starts the child's
 //! log after the split entry, and reports the child to the TypeScript code that runs the replicas.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::core::Core;
+use super::completions::Subscribers;
 use super::error::{EngineError, ErrorCode};
+use super::groups::Groups;
 use super::os_error;
-use super::snapshots::submit_log_base;
-use crate::store::{LogBase, SplitChild};
-use crate::wal::{Batch, HardState, WalError};
+use super::snapshots::log_base::submit_log_base;
+use crate::store::{LogBase, SplitChild, Store};
+use crate::wal::{Batch, HardState, Wal, WalError};
 
 /// The groups that splits have created. `count` is their total since the engine was opened.
-#[derive(Default)]
 pub(crate) struct SplitChildren {
+    store: Arc<Store>,
+    wal: Arc<Wal>,
+    groups: Arc<Groups>,
+    subscribers: Arc<Subscribers>,
+
     unreported: Mutex<Vec<SplitChild>>,
     pub count: AtomicU64,
 }
 
 impl SplitChildren {
+    pub fn new(
+        store: Arc<Store>,
+        wal: Arc<Wal>,
+        groups: Arc<Groups>,
+        subscribers: Arc<Subscribers>,
+    ) -> Self {
+        Self {
+            store,
+            wal,
+            groups,
+            subscribers,
+            unreported: Default::default(),
+            count: Default::default(),
+        }
+    }
+
     /// Takes the children that the TypeScript code has not received yet.
     pub fn take(&self) -> Vec<SplitChild> {
         std::mem::take(&mut self.unreported.lock())
     }
-}
 
-/// Returns true if a split has created a child that the TypeScript code has not received yet.
-///
-/// The store shortens the parent's key range just before `start_and_report_children` runs. Children
-/// that are still queued in the store therefore count too, so that a caller who sees the shorter
-/// range always learns of the child.
-pub(super) fn has_unreported_child(core: &Core) -> bool {
-    let unreported = core.split_children.unreported.lock();
-    !unreported.is_empty() || core.store.has_split_children()
-}
-
-/// Takes the new split children from the store, starts their logs and queues them for the
-/// TypeScript code. Call it after each store write and before advancing the parent's applied index,
-/// so that a thread that sees that index also finds the child.
-///
-/// It does not wait until the child's log base (the position after which its log starts) is
-/// durable. This is safe because the WAL orders the child's later writes after the base, and the
-/// store keeps a copy of the base for crash recovery.
-pub(super) fn start_and_report_children(core: &Core) -> Result<(), EngineError> {
-    // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
-    // store or in this list.
-    let mut unreported = core.split_children.unreported.lock();
-    for child in core.store.take_split_children() {
-        let started = start_child_log(core, &child);
-        // `child.applied` is the position of the split entry in the parent's log.
-        let is_superseded = core.store.applied(child.group).index > child.applied.index;
-        match started {
-            // The WAL rejects the base as outdated, because the child has since installed a
-            // snapshot or been removed.
-            Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
-            Err(WalError::Closed) => return Err(EngineError::closed()),
-            Err(error) => return Err(start_log_error(&child, &error)),
-            Ok(()) => {}
-        }
-        let log = core.wal.group(child.group);
-        let last_index = log.map_or(0, |log| log.last_index);
-        let conf = (child.applied.index, child.conf.clone());
-        let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
-        // The state that the split gave the child acts as its initial snapshot.
-        core.group(child.group)
-            .reset_to_snapshot(&child.applied, conf, last_index);
-        unreported.push(child);
-        core.split_children.count.fetch_add(1, Ordering::Release);
-        // Wake the JavaScript threads, so that they take the child.
-        core.subscribers.wake_all();
+    /// Returns true if a split has created a child that the TypeScript code has not received yet.
+    ///
+    /// The store shortens the parent's key range just before `start_and_report` runs. Children that
+    /// are still queued in the store therefore count too, so that a caller who sees the shorter
+    /// range always learns of the child.
+    pub(super) fn has_unreported_child(&self) -> bool {
+        let unreported = self.unreported.lock();
+        !unreported.is_empty() || self.store.has_split_children()
     }
-    Ok(())
-}
 
-/// Submits the child's log base and initial hard state to the WAL.
-fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
-    let SplitChild {
-        group,
-        applied,
-        conf,
-        ..
-    } = child;
-    // The child's Raft configuration takes effect at the index of the split entry.
-    let base = LogBase::after(applied, (applied.index, conf.clone()));
-    submit_log_base(&core.wal, *group, &base)?;
-    // A vote request can create the child's replica before the split is applied here, so it may
-    // already have voted. Never overwrite that vote.
-    let durable = core.wal.durable_group(*group).unwrap_or_default();
-    if durable.hard_state.term < applied.term {
-        let state = HardState {
-            term: applied.term,
-            vote: 0,
-            commit: applied.index,
-        };
-        let submitted = core.wal.submit(Batch {
-            hard_states: vec![(*group, state)],
-            ..Batch::default()
-        });
-        match submitted {
-            Err(WalError::InvalidBatch { .. }) => {} // a newer hard state is already queued
-            submitted => drop(submitted?),
+    /// Takes the new split children from the store, starts their logs and queues them for the
+    /// TypeScript code. Call it after each store write and before advancing the parent's applied
+    /// index, so that a thread that sees that index also finds the child.
+    ///
+    /// It does not wait until the child's log base (the position after which its log starts) is
+    /// durable. This is safe because the WAL orders the child's later writes after the base, and
+    /// the store keeps a copy of the base for crash recovery.
+    pub(super) fn start_and_report(&self) -> Result<(), EngineError> {
+        // Hold the lock throughout, so that `has_unreported_child` always finds a child either in
+        // the store or in this list.
+        let mut unreported = self.unreported.lock();
+        for child in self.store.take_split_children() {
+            let started = self.start_child_log(&child);
+            // `child.applied` is the position of the split entry in the parent's log.
+            let is_superseded = self.store.applied(child.group).index > child.applied.index;
+            match started {
+                // The WAL rejects the base as outdated, because the child has since installed a
+                // snapshot or been removed.
+                Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
+                Err(WalError::Closed) => return Err(EngineError::closed()),
+                Err(error) => return Err(start_log_error(&child, &error)),
+                Ok(()) => {}
+            }
+            let log = self.wal.group(child.group);
+            let last_index = log.map_or(0, |log| log.last_index);
+            let conf = (child.applied.index, child.conf.clone());
+            let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
+            // The state that the split gave the child acts as its initial snapshot.
+            self.groups.get_or_create(child.group).reset_to_snapshot(
+                &child.applied,
+                conf,
+                last_index,
+            );
+            unreported.push(child);
+            self.count.fetch_add(1, Ordering::Release);
+            // Wake the JavaScript threads, so that they take the child.
+            self.subscribers.wake_all();
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Submits the child's log base and initial hard state to the WAL.
+    fn start_child_log(&self, child: &SplitChild) -> Result<(), WalError> {
+        let SplitChild {
+            group,
+            applied,
+            conf,
+            ..
+        } = child;
+        // The child's Raft configuration takes effect at the index of the split entry.
+        let base = LogBase::after(applied, (applied.index, conf.clone()));
+        submit_log_base(&self.wal, *group, &base)?;
+        // A vote request can create the child's replica before the split is applied here, so it may
+        // already have voted. Never overwrite that vote.
+        let durable = self.wal.durable_group(*group).unwrap_or_default();
+        if durable.hard_state.term < applied.term {
+            let state = HardState {
+                term: applied.term,
+                vote: 0,
+                commit: applied.index,
+            };
+            let submitted = self.wal.submit(Batch {
+                hard_states: vec![(*group, state)],
+                ..Batch::default()
+            });
+            match submitted {
+                Err(WalError::InvalidBatch { .. }) => {} // a newer hard state is already queued
+                submitted => drop(submitted?),
+            }
+        }
+        Ok(())
+    }
 }
 
 fn start_log_error(child: &SplitChild, error: &WalError) -> EngineError {

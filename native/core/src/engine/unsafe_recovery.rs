@@ -18,18 +18,20 @@
 
 use std::path::PathBuf;
 
-use super::Engine;
-use super::core::{Core, store_error};
 use super::dir_swap;
 use super::error::EngineError;
+use super::groups::META_GROUP;
 use super::identity::xor_with_origin_id;
-use super::open::META_GROUP;
+use super::lifecycle::Engine;
 use super::options::Options;
 use super::replay::replay;
 use super::restore::{self, check_restorable, create_cluster_dir};
-use super::snapshots::{key_range_of, snapshot_error};
+use super::snapshots::log_base::key_range_of;
+use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::{Reader, SnapshotId};
 use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
+use crate::sys::FileSystem;
+use crate::wal::Wal;
 
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -57,10 +59,10 @@ pub fn recover_data_dir(
             ));
         }
         let identity = *core.identity.lock();
-        let old_data_dir = core.dir.join(dir_swap::OLD_DATA_DIR);
+        let old_data_dir = core.dir.path().join(dir_swap::OLD_DATA_DIR);
         // Detect a repeated recovery. A directory that an earlier recovery built has the old data
         // set aside, and is `uninitialized` until its node first votes.
-        if identity.uninitialized && dir_swap::exists(&*core.fs, &old_data_dir)? {
+        if identity.uninitialized && dir_swap::exists(core.dir.fs(), &old_data_dir)? {
             return Ok(old_data_dir); // nothing left to do
         }
         let groups = core.store.groups();
@@ -69,9 +71,9 @@ pub fn recover_data_dir(
         let applied = applied
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default();
-        check_restorable(applied, &conf, &core.dir)?;
+        check_restorable(applied, &conf, core.dir.path())?;
         let options = Options {
-            dir: dir_swap::prepare(&*core.fs, &core.dir)?,
+            dir: dir_swap::prepare(core.dir.fs(), core.dir.path())?,
             node_id: identity.node_id,
             // Only nodes with the same bootstrap id can form a cluster. It is derived from the
             // configuration. A restore or recovery XORs it with a random *origin id*. Remove the
@@ -89,16 +91,18 @@ pub fn recover_data_dir(
         origin_id[..8].fill(0);
         create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
-            for shard in &mut surviving_shards(core, snapshots)? {
-                recover_shard(core, store, &merged, shard)?;
+            for shard in
+                &mut surviving_shards(&core.store, &core.snapshots, core.dir.fs(), snapshots)?
+            {
+                let group = core.groups.get_or_create(shard.group);
+                let last_index = group.durable_index(core.wal.durable_seq());
+                recover_shard(&core.store, &core.wal, last_index, store, &merged, shard)?;
             }
-            store
-                .merge_shards(META_GROUP, &merged, Deadlines::Absolute)
-                .map_err(|e| store_error(&e))?;
+            store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
             Ok(conf)
         })
-        .inspect_err(|_| dir_swap::abort(&core.dir))?;
-        dir_swap::commit(&*core.fs, &core.dir)?;
+        .inspect_err(|_| dir_swap::abort(core.dir.path()))?;
+        dir_swap::commit(core.dir.fs(), core.dir.path())?;
         Ok(old_data_dir)
     })
 }
@@ -115,31 +119,32 @@ struct SurvivingShard {
 /// group id) has not applied the split that handed its keys to the newer one. The older one comes
 /// first, so that the newer one overwrites its data.
 fn surviving_shards(
-    core: &Core,
+    old_store: &Store,
+    manager: &SnapshotManager,
+    fs: &dyn FileSystem,
     snapshots: &[SnapshotId],
 ) -> Result<Vec<SurvivingShard>, EngineError> {
     let mut shards = Vec::new();
     for id in snapshots {
-        let found = core.snapshots.catalog.lock().find(id).cloned();
+        let found = manager.find(id);
         let Some(found) = found else {
             return Err(EngineError::bad_request("the snapshot does not exist"));
         };
-        let reader =
-            Reader::open_single(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
+        let reader = Reader::open_single(fs, found.path())?;
         shards.push(SurvivingShard {
             group: reader.header().group,
             key_range: key_range_of(reader.header()),
             received_snapshot: Some(reader),
         });
     }
-    let mut groups = core.store.groups();
+    let mut groups = old_store.groups();
     if !groups.contains(&META_GROUP) {
         groups.push(META_GROUP); // its data may be entirely in the log
     }
     groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
     shards.extend(groups.into_iter().map(|group| SurvivingShard {
         group,
-        key_range: core.store.key_range_and_size(group).unwrap_or_default().0,
+        key_range: old_store.key_range_and_size(group).unwrap_or_default().0,
         received_snapshot: None,
     }));
     shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
@@ -150,7 +155,9 @@ fn surviving_shards(
 /// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
 /// go into `merged`, a state that is still under construction (*staged*).
 fn recover_shard(
-    core: &Core,
+    old_store: &Store,
+    old_wal: &Wal,
+    last_index: u64,
     store: &Store,
     merged: &StagedState,
     shard: &mut SurvivingShard,
@@ -159,25 +166,22 @@ fn recover_shard(
     // written to it also belong to `merged`. Only the meta group's own rows, such as the user
     // accounts, are kept.
     let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
-    let staged = staged.map_err(|e| store_error(&e))?;
+    let staged = staged?;
     if let Some(reader) = &mut shard.received_snapshot {
         return restore::load_snapshot(store, shard.group, &staged, reader);
     }
-    copy_applied_state(core, store, shard.group, &staged)?;
-    let last_index = core
-        .group(shard.group)
-        .durable_index(core.wal.durable_seq());
-    replay(&core.wal, store, shard.group, last_index)
+    copy_applied_state(old_store, store, shard.group, &staged)?;
+    replay(old_wal, store, shard.group, last_index)
 }
 
 /// Copies the group's applied state into `store`.
 fn copy_applied_state(
-    core: &Core,
+    old_store: &Store,
     store: &Store,
     group: u32,
     staged: &StagedState,
 ) -> Result<(), EngineError> {
-    let Some(mut export) = core.store.export(group) else {
+    let Some(mut export) = old_store.export(group) else {
         let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
         return activate_state(store, group, staged, key_range, applied); // all data is in the log
     };
@@ -190,11 +194,9 @@ fn copy_applied_state(
             rows.push((key.to_vec(), value.to_vec()));
             bytes >= COPY_BATCH_BYTES
         });
-        is_done = exported.map_err(|e| store_error(&e))?;
+        is_done = exported?;
         let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
-        store
-            .add_rows(staged, &mut rows)
-            .map_err(|e| store_error(&e))?;
+        store.add_rows(staged, &mut rows)?;
     }
     let (key_range, applied) = (export.key_range().clone(), export.applied());
     activate_state(store, group, staged, key_range, applied)
@@ -216,5 +218,5 @@ fn activate_state(
             applied,
             /* log_base: none */ &[],
         )
-        .map_err(|e| store_error(&e))
+        .map_err(EngineError::from)
 }

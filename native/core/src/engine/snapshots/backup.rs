@@ -5,7 +5,7 @@
 use std::fmt;
 
 use crate::engine::cause::BackupDefect;
-use crate::engine::open::META_GROUP;
+use crate::engine::groups::META_GROUP;
 use crate::snapshot::Reader;
 
 /// Returns the first gap, overlap or misplaced snapshot of system keys, or `None` if the snapshots

@@ -6,9 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{CREATING_SUFFIX, RECEIVING_SUFFIX, key_range_of, snapshot_dir_path};
+use super::files::{CREATING_SUFFIX, RECEIVING_SUFFIX, snapshot_dir_path};
+use super::log_base::key_range_of;
 use crate::engine::error::EngineError;
-use crate::engine::lock::io_error;
+use crate::engine::os_error::io_error;
 use crate::snapshot::{
     Header, Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name,
 };
@@ -97,7 +98,7 @@ impl Catalog {
                 Ok(_) | Err(SnapshotError::Damaged { .. } | SnapshotError::Version { .. }) => {
                     catalog.pending_deletes.push(path);
                 }
-                Err(error) => return Err(super::snapshot_error(&error)),
+                Err(error) => return Err(EngineError::from(error)),
             }
         }
         for path in catalog.take_pending_deletes() {

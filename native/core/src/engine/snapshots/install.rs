@@ -20,27 +20,33 @@
 //!
 //! SAFETY: an older snapshot never replaces newer state.
 //! Claim:   the applied index never decreases.
-//! Why:     `begin` rejects an index that is already executed, and the check is repeated once apply
-//!          is suspended.
+//! Why:     `prepare` rejects an index that is already executed, and the check is repeated once
+//!          apply is suspended.
 //! Tested:  tests/engine/install_failures.rs:
 //!          `a_snapshot_not_newer_than_the_applied_index_is_rejected`,
 //!          `a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification`.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::files::snapshot_path;
 use super::log_base::{applied_position_of, key_range_of, submit_log_base};
-use super::{
-    Responder, StepOutcome, Task, Worker, busy_error, is_unreadable, snapshot_error, snapshot_path,
-};
+use super::manager::{SnapshotManager, is_unreadable};
+use super::task::{StepOutcome, retry_if_disk_full};
+use crate::engine::apply_queue::ApplyQueue;
 use crate::engine::cause::Cause;
-use crate::engine::core::{Core, store_error};
+use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::identity::Identity;
+use crate::engine::groups::Groups;
+use crate::engine::health::Health;
+use crate::engine::maintenance::MaintenanceScheduler;
 use crate::engine::os_error;
-use crate::engine::split;
+use crate::engine::reserve::DiskSpace;
+use crate::engine::split::SplitChildren;
 use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
-use crate::store::{LogBase, StagedState, Store, StoreError};
+use crate::store::{LogBase, StagedState, Store};
+use crate::wal::Wal;
 
 pub(super) struct InstallTask {
     group: u32,
@@ -75,107 +81,211 @@ impl InstallTask {
     }
 }
 
-/// Queues the install of the received snapshot `key`, which is (group, index, term). `conf`, if
-/// given, is a log index and an encoded Raft configuration that replace those in the snapshot.
-/// `responder` receives the result. `worker` runs the queued snapshot tasks, one step at a time.
-pub(super) fn begin(
-    core: &Core,
-    worker: &mut Worker,
-    key: SnapshotKey,
-    conf: Option<(u64, Vec<u8>)>,
-    responder: Responder,
-) {
-    let group = key.0;
-    if !matches!(worker.task_of(group), None | Some(Task::Create(_))) {
-        return responder.respond(Err(&busy_error(
-            "a snapshot install or removal of this group is in progress",
-        )));
-    }
-    match prepare(core, key, conf) {
-        Ok(task) => {
-            // Cancel a snapshot that is being created, because it would be older than the installed
-            // state.
-            let create_task = worker
-                .tasks
-                .iter()
-                .position(|(other, _)| other.group() == group);
-            if let Some((Task::Create(create_task), responder)) =
-                create_task.and_then(|at| worker.tasks.remove(at))
-            {
-                create_task.abandon(core);
-                responder.respond(Err(&busy_error(
-                    "snapshot creation was cancelled by a snapshot install",
-                )));
-            }
-            worker
-                .tasks
-                .push_back((Task::Install(Box::new(task)), responder));
+/// Runs the stages of snapshot installs.
+pub(crate) struct Installer {
+    pub dir: DataDir,
+    pub store: Arc<Store>,
+    pub wal: Arc<Wal>,
+    pub groups: Arc<Groups>,
+    pub snapshots: Arc<SnapshotManager>,
+    pub apply_queue: Arc<ApplyQueue>,
+    pub split_children: Arc<SplitChildren>,
+    pub maintenance: Arc<MaintenanceScheduler>,
+    pub disk_space: Arc<DiskSpace>,
+    pub health: Arc<Health>,
+    pub bootstrap_id: [u8; 16],
+}
+
+impl Installer {
+    /// Prepares the install of the received snapshot `key`, which is (group, index, term). `conf`,
+    /// if given, is a log index and an encoded Raft configuration that replace those in the
+    /// snapshot.
+    pub(super) fn prepare(
+        &self,
+        key: SnapshotKey,
+        conf: Option<(u64, Vec<u8>)>,
+    ) -> Result<InstallTask, EngineError> {
+        let (group, index, _) = key;
+        self.reject_if_stale(group, index)?;
+        let path = snapshot_path(self.dir.path(), key);
+        let reader = Reader::open_single(self.dir.fs(), &path)
+            .map_err(|error| self.handle_read_error(key, error))?;
+        let header = reader.header();
+        let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
+        let (conf_index, conf_bytes) = &conf;
+        if conf_bytes.len() > CONF_BYTES_MAX || *conf_index > index {
+            return Err(EngineError::bad_request(
+                "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
+            ));
         }
-        Err(error) => responder.respond(Err(&error)),
+        check_header(header, key, self.bootstrap_id, &path)?;
+        Ok(InstallTask {
+            group,
+            base: LogBase {
+                next_revision: header.next_revision,
+                ..LogBase::after(&applied_position_of(header), conf)
+            },
+            reader,
+            staged: self.store.create_staged_state(),
+            stage: Stage::LoadRows {
+                has_pending_part: false,
+                is_last: false,
+            },
+        })
     }
-}
 
-fn prepare(
-    core: &Core,
-    key: SnapshotKey,
-    conf: Option<(u64, Vec<u8>)>,
-) -> Result<InstallTask, EngineError> {
-    let (group, index, _) = key;
-    reject_if_stale(core, group, index)?;
-    let path = snapshot_path(&core.dir, key);
-    let reader = Reader::open_single(&*core.fs, &path)
-        .map_err(|error| handle_read_error(core, key, &error))?;
-    let header = reader.header();
-    let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
-    let (conf_index, conf_bytes) = &conf;
-    if conf_bytes.len() > CONF_BYTES_MAX || *conf_index > index {
-        return Err(EngineError::bad_request(
-            "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
-        ));
+    /// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so
+    /// that a new one is requested. Returns `error` as an `EngineError`.
+    fn handle_read_error(&self, key: SnapshotKey, error: SnapshotError) -> EngineError {
+        if is_unreadable(&error) {
+            self.snapshots
+                .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
+        }
+        error.into()
     }
-    check_header(header, key, &core.identity.lock(), &path)?;
-    Ok(InstallTask {
-        group,
-        base: LogBase {
-            next_revision: header.next_revision,
-            ..LogBase::after(&applied_position_of(header), conf)
-        },
-        reader,
-        staged: core.store.create_staged_state(),
-        stage: Stage::LoadRows {
-            has_pending_part: false,
-            is_last: false,
-        },
-    })
-}
 
-/// If the snapshot file is unreadable, drops it from the catalog of this node's snapshots, so that
-/// a new one is requested. Returns `error` as an `EngineError`.
-fn handle_read_error(core: &Core, key: SnapshotKey, error: &SnapshotError) -> EngineError {
-    if is_unreadable(error) {
-        core.snapshots
-            .update_catalog(|catalog| catalog.drop_damaged_by_key(key));
+    fn reject_if_stale(&self, group: u32, index: u64) -> Result<(), EngineError> {
+        // Entries are executed in memory before they are applied to RocksDB, so this is the higher
+        // index.
+        let executed = self
+            .groups
+            .get_or_create(group)
+            .executed
+            .load(Ordering::Acquire);
+        if index > executed {
+            return Ok(());
+        }
+        Err(EngineError::bad_request(format!(
+            "cannot install a snapshot at index {index}: index {executed} is already applied"
+        )))
     }
-    snapshot_error(error)
-}
 
-fn reject_if_stale(core: &Core, group: u32, index: u64) -> Result<(), EngineError> {
-    // Entries are executed in memory before they are applied to RocksDB, so this is the higher
-    // index.
-    let executed = core.group(group).executed.load(Ordering::Acquire);
-    if index > executed {
-        return Ok(());
+    /// Runs the current stage. Returns `None` when the install is complete. An error ends the
+    /// install.
+    pub(super) fn advance(
+        &self,
+        task: &mut InstallTask,
+    ) -> Result<Option<StepOutcome>, EngineError> {
+        let InstallTask {
+            group,
+            base,
+            reader,
+            staged,
+            stage,
+        } = task;
+        let group = *group;
+        let next = match stage {
+            Stage::LoadRows {
+                has_pending_part,
+                is_last,
+            } => {
+                if !*has_pending_part {
+                    *is_last = reader
+                        .verify_next(&mut |(key, value)| Store::is_valid_row(key, value))
+                        .map_err(|error| {
+                            self.handle_read_error((group, base.index, base.term), error)
+                        })?;
+                    *has_pending_part = true;
+                }
+                // `flatten` would skip a truncated row, but verification has ruled that out.
+                let added = self.store.add_rows(staged, &mut reader.rows().flatten());
+                if let Err(error) = added {
+                    return retry_if_disk_full(&self.disk_space, error);
+                }
+                // Flushes the memtables if they are large, and checks the free disk space.
+                self.maintenance.on_store_write();
+                let rows = reader.rows().flatten();
+                let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
+                *stage = match is_last {
+                    true => Stage::SuspendApply,
+                    false => Stage::LoadRows {
+                        has_pending_part: false,
+                        is_last: false,
+                    },
+                };
+                return Ok(Some(StepOutcome::Wrote(bytes)));
+            }
+            Stage::SuspendApply => {
+                if !self.apply_queue.suspend(group) {
+                    return Ok(Some(StepOutcome::RetryLater));
+                }
+                self.reject_if_stale(group, base.index)?;
+                Stage::Activate
+            }
+            Stage::Activate => {
+                let header = reader.header();
+                let (key_range, applied) = (key_range_of(header), applied_position_of(header));
+                let encoded_base = base.encode();
+                let activated =
+                    self.store
+                        .install_state(group, staged, key_range, applied, &encoded_base);
+                if let Err(error) = activated {
+                    return retry_if_disk_full(&self.disk_space, error);
+                }
+                // `install_state` first writes any pending effects of other groups, which may
+                // include a shard split. Start the Raft log of each group that such a split
+                // created.
+                self.split_children.start_and_report()?;
+                Stage::RebaseLog
+            }
+            Stage::RebaseLog => {
+                let wal_seq = submit_log_base(&self.wal, group, base);
+                Stage::AwaitLogDurable(
+                    wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
+                )
+            }
+            Stage::AwaitLogDurable(wal_seq) => {
+                if self.wal.durable_seq() < *wal_seq {
+                    self.health.check_healthy()?;
+                    return Ok(Some(StepOutcome::RetryLater));
+                }
+                // If this fails, startup finds the saved base and sees that the log has already
+                // been rebased.
+                let _ = self.store.delete_log_base(group);
+                self.complete(group, base, reader.header());
+                return Ok(None);
+            }
+        };
+        *stage = next;
+        Ok(Some(StepOutcome::Progress))
     }
-    Err(EngineError::bad_request(format!(
-        "cannot install a snapshot at index {index}: index {executed} is already applied"
-    )))
+
+    /// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
+    fn complete(&self, group: u32, base: &LogBase, header: &Header) {
+        let log = self.wal.group(group);
+        self.groups.get_or_create(group).reset_to_snapshot(
+            &applied_position_of(header),
+            base.conf(),
+            log.map_or(0, |log| log.last_index),
+        );
+        // The writes have succeeded, so clear any disk-full state.
+        self.disk_space.set_store_full(false);
+        self.apply_queue.resume(group);
+        // Compacts the Raft log, and deletes obsolete snapshots.
+        self.maintenance.request_compaction(group);
+        // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has
+        // changed.
+        self.groups.apply_count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Ends an install for which `advance` has failed.
+    pub(super) fn abort(&self, task: InstallTask, error: &EngineError) {
+        self.apply_queue.resume(task.group);
+        match task.stage {
+            Stage::LoadRows { .. } | Stage::SuspendApply => {
+                self.store.discard_staged_state(task.staged)
+            }
+            // The new state may already be current, so stop the engine.
+            _ => self.health.fail(install_error(&task.base, error)),
+        }
+    }
 }
 
 /// Checks that the header matches the requested snapshot and this node's cluster.
 fn check_header(
     header: &Header,
     expected: SnapshotKey,
-    identity: &Identity,
+    bootstrap_id: [u8; 16],
     path: &Path,
 ) -> Result<(), EngineError> {
     if (header.group, header.index, header.term) != expected {
@@ -189,155 +299,13 @@ fn check_header(
     }
     // The bootstrap id, a hash of the cluster's name and initial members, is equal on all its
     // nodes.
-    if header.bootstrap_id != identity.bootstrap_id {
+    if header.bootstrap_id != bootstrap_id {
         return Err(EngineError::new(
             ErrorCode::DataMismatch,
             format!("{} is a snapshot of another cluster", path.display()),
         ));
     }
     Ok(())
-}
-
-/// Runs one step of the install, then requeues the task or responds.
-pub(super) fn step(
-    core: &Core,
-    worker: &mut Worker,
-    mut task: Box<InstallTask>,
-    responder: Responder,
-) -> StepOutcome {
-    match advance(core, &mut task) {
-        Ok(Some(outcome)) => {
-            worker.tasks.push_back((Task::Install(task), responder));
-            outcome
-        }
-        Ok(None) => {
-            responder.respond(Ok(&[]));
-            StepOutcome::Progress
-        }
-        Err(error) => {
-            core.apply_queue.resume(task.group);
-            match task.stage {
-                Stage::LoadRows { .. } | Stage::SuspendApply => {
-                    core.store.discard_staged_state(task.staged)
-                }
-                // The new state may already be current, so stop the engine.
-                _ => core.fail(install_error(&task.base, &error)),
-            }
-            responder.respond(Err(&error));
-            StepOutcome::Progress
-        }
-    }
-}
-
-/// Runs the current stage. Returns `None` when the install is complete. An error ends the install.
-fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, EngineError> {
-    let InstallTask {
-        group,
-        base,
-        reader,
-        staged,
-        stage,
-    } = task;
-    let group = *group;
-    let next = match stage {
-        Stage::LoadRows {
-            has_pending_part,
-            is_last,
-        } => {
-            if !*has_pending_part {
-                *is_last = reader
-                    .verify_next(&mut |(key, value)| Store::is_valid_row(key, value))
-                    .map_err(|error| {
-                        handle_read_error(core, (group, base.index, base.term), &error)
-                    })?;
-                *has_pending_part = true;
-            }
-            // `flatten` would skip a truncated row, but verification has ruled that out.
-            let added = core.store.add_rows(staged, &mut reader.rows().flatten());
-            if let Err(error) = added {
-                return retry_if_disk_full(core, &error);
-            }
-            // Flushes the memtables if they are large, and checks the free disk space.
-            core.maintenance.on_store_write(core);
-            let rows = reader.rows().flatten();
-            let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
-            *stage = match is_last {
-                true => Stage::SuspendApply,
-                false => Stage::LoadRows {
-                    has_pending_part: false,
-                    is_last: false,
-                },
-            };
-            return Ok(Some(StepOutcome::Wrote(bytes)));
-        }
-        Stage::SuspendApply => {
-            if !core.apply_queue.suspend(group) {
-                return Ok(Some(StepOutcome::RetryLater));
-            }
-            reject_if_stale(core, group, base.index)?;
-            Stage::Activate
-        }
-        Stage::Activate => {
-            let header = reader.header();
-            let (key_range, applied) = (key_range_of(header), applied_position_of(header));
-            let encoded_base = base.encode();
-            let activated =
-                core.store
-                    .install_state(group, staged, key_range, applied, &encoded_base);
-            if let Err(error) = activated {
-                return retry_if_disk_full(core, &error);
-            }
-            // `install_state` first writes any pending effects of other groups, which may include a
-            // shard split. Start the Raft log of each group that such a split created.
-            split::start_and_report_children(core)?;
-            Stage::RebaseLog
-        }
-        Stage::RebaseLog => {
-            let wal_seq = submit_log_base(&core.wal, group, base);
-            Stage::AwaitLogDurable(
-                wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
-            )
-        }
-        Stage::AwaitLogDurable(wal_seq) => {
-            if core.wal.durable_seq() < *wal_seq {
-                core.check_healthy()?;
-                return Ok(Some(StepOutcome::RetryLater));
-            }
-            // If this fails, startup finds the saved base and sees that the log has already been
-            // rebased.
-            let _ = core.store.delete_log_base(group);
-            complete(core, group, base, reader.header());
-            return Ok(None);
-        }
-    };
-    *stage = next;
-    Ok(Some(StepOutcome::Progress))
-}
-
-/// Schedules a retry if the disk is full, and returns any other error.
-fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutcome>, EngineError> {
-    if !matches!(error, StoreError::DiskFull { .. }) {
-        return Err(store_error(error));
-    }
-    core.set_store_full(true);
-    Ok(Some(StepOutcome::RetryLater))
-}
-
-/// Updates the group's in-memory indexes to the snapshot's, and resumes apply.
-fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
-    let log = core.wal.group(group);
-    core.group(group).reset_to_snapshot(
-        &applied_position_of(header),
-        base.conf(),
-        log.map_or(0, |log| log.last_index),
-    );
-    // The writes have succeeded, so clear any disk-full state.
-    core.set_store_full(false);
-    core.apply_queue.resume(group);
-    // Compacts the Raft log, and deletes obsolete snapshots.
-    core.maintenance.request_compaction(group);
-    // Tells `poll`, which JavaScript calls to learn of progress, that an applied index has changed.
-    core.maintenance.apply_count.fetch_add(1, Ordering::Relaxed);
 }
 
 fn install_error(base: &LogBase, error: &EngineError) -> EngineError {

@@ -2,7 +2,6 @@
 //! snapshot install or a shard split. The store (RocksDB) saves the base together with the group's
 //! new state, so that a rebase which a crash has interrupted can be completed at startup.
 
-use crate::engine::core::store_error;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::Header;
 use crate::store::{AppliedPosition, KeyRange, LogBase, RealTime, Store};
@@ -43,7 +42,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
     wait_durable: &dyn Fn(Result<u64, WalError>) -> Result<(), EngineError>,
 ) -> Result<bool, EngineError> {
     let mut changed = false;
-    for (group, encoded_base) in store.pending_log_bases().map_err(|e| store_error(&e))? {
+    for (group, encoded_base) in store.pending_log_bases()? {
         let base = LogBase::decode(&encoded_base).ok_or_else(|| {
             let message =
                 format!("cannot decode the log base that the store saved for group {group}");
@@ -68,7 +67,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
             }
             changed = true;
         }
-        store.delete_log_base(group).map_err(|e| store_error(&e))?;
+        store.delete_log_base(group)?;
     }
     Ok(changed)
 }

@@ -1,21 +1,21 @@
 //! The snapshot thread. It handles short *jobs* from its queue, and advances long-running *tasks*
 //! (snapshot creation, snapshot install and replica removal) round-robin, one step at a time.
-//!
-//! `Core` is the storage engine's shared state, and the *store* is its RocksDB database. A
-//! `Responder` sends the response to the JavaScript thread that made a request.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::create::{CreateTask, Purpose};
-use super::install::InstallTask;
-use super::remove::RemoveTask;
-use super::stream::Stream;
-use super::{
-    Job, Responder, SnapshotRequest, create, delete_dropped_files, install, receive, remove, stream,
-};
-use crate::engine::core::{Core, store_error};
-use crate::snapshot::Receiver;
+use super::create::{CreateTask, Creator, Purpose};
+use super::install::{InstallTask, Installer};
+use super::manager::{Job, Responder, SnapshotManager, SnapshotRequest};
+use super::receive::Receivers;
+use super::remove::{RemoveTask, Remover};
+use super::stream::Streams;
+use super::task::{StepOutcome, busy_error};
+use crate::engine::completions::CompletionQueues;
+use crate::engine::error::EngineError;
+use crate::engine::health::Health;
+use crate::snapshot::SnapshotKey;
 
 /// The bounds of the backoff for a task that is waiting for disk space, for a WAL write to become
 /// durable, or for its group's entries to be applied.
@@ -28,31 +28,19 @@ const THROTTLE_MAX: Duration = Duration::from_millis(50);
 /// The rate limit for the keys and values that an install writes to the store.
 const INSTALL_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
 
-/// The state of the running tasks and transfers. Only the snapshot thread accesses it.
-#[derive(Default)]
-pub(super) struct Worker {
-    /// The number of snapshots and backup streams started since the engine was opened. Their ids
-    /// are derived from it.
-    pub(super) started_count: u64,
-    /// At most one task per group, in round-robin order.
-    pub(super) tasks: VecDeque<(Task, Responder)>,
-    /// The snapshots that are being streamed to backup readers.
-    pub(super) streams: Vec<Stream>,
-    /// The snapshot that each group is receiving from a peer.
-    pub(super) receiving: BTreeMap<u32, Receiver>,
-    /// If true, the next step advances a task before it takes another job.
-    pub(super) last_job_was_stream_read: bool,
-}
+/// No snapshot is started while the snapshot thread has this many tasks, because each task's export
+/// keeps RocksDB from discarding overwritten data.
+const CONCURRENT_TASKS_MAX: usize = 4;
 
 /// An operation that takes many steps.
-pub(super) enum Task {
+enum Task {
     Create(Box<CreateTask>),
     Install(Box<InstallTask>),
     Remove(RemoveTask),
 }
 
 impl Task {
-    pub(super) fn group(&self) -> u32 {
+    fn group(&self) -> u32 {
         match self {
             Task::Create(task) => task.group(),
             Task::Install(task) => task.group(),
@@ -61,192 +49,301 @@ impl Task {
     }
 }
 
-impl Worker {
-    pub(super) fn task_of(&self, group: u32) -> Option<&Task> {
+/// The state of the snapshot thread.
+pub(crate) struct SnapshotWorker {
+    snapshots: Arc<SnapshotManager>,
+    health: Arc<Health>,
+    creator: Creator,
+    installer: Installer,
+    remover: Remover,
+    receivers: Receivers,
+    streams: Streams,
+    /// At most one task per group, in round-robin order.
+    tasks: VecDeque<(Task, Responder)>,
+    /// The number of snapshots and backup streams started since the engine was opened. Their ids
+    /// are derived from it.
+    started_count: u64,
+    /// If true, the next step advances a task before it takes another job.
+    last_job_was_stream_read: bool,
+}
+
+impl SnapshotWorker {
+    pub fn new(
+        snapshots: Arc<SnapshotManager>,
+        health: Arc<Health>,
+        creator: Creator,
+        installer: Installer,
+        remover: Remover,
+        receivers: Receivers,
+    ) -> Self {
+        Self {
+            snapshots,
+            health,
+            creator,
+            installer,
+            remover,
+            receivers,
+            started_count: 0,
+            last_job_was_stream_read: false,
+            streams: Default::default(),
+            tasks: Default::default(),
+        }
+    }
+
+    /// Drops all jobs, tasks and streams, and with them their RocksDB snapshots. Partly received
+    /// files are kept.
+    pub fn clear(&mut self) {
+        self.snapshots.clear_jobs();
+        self.tasks.clear();
+        self.streams = Streams::default();
+    }
+
+    /// Body of the snapshot thread. Returns when the engine stops.
+    ///
+    /// Snapshot work is throttled, because it competes with client requests. After a step in which
+    /// an install wrote to the store, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`,
+    /// because RocksDB's compactions multiply those writes. After any other step, it pauses for as
+    /// long as the step took.
+    pub fn run(&mut self) {
+        let mut backoff = BACKOFF_MIN;
+        while !self.health.stopped() {
+            let started = Instant::now();
+            let pause = match self.step_once() {
+                StepOutcome::Progress => {
+                    backoff = BACKOFF_MIN;
+                    Some(started.elapsed().min(THROTTLE_MAX))
+                }
+                StepOutcome::Wrote(bytes) => {
+                    backoff = BACKOFF_MIN;
+                    let min_duration =
+                        Duration::from_secs_f64(bytes as f64 / INSTALL_BYTES_PER_SECOND);
+                    Some(min_duration.saturating_sub(started.elapsed()))
+                }
+                StepOutcome::RetryLater => {
+                    let pause = backoff;
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                    Some(pause)
+                }
+                StepOutcome::Idle => None,
+            };
+            self.snapshots.wait_for_job(pause, &self.health);
+        }
+    }
+
+    /// Handles one job or advances one task in stepped mode (the simulator's mode, without
+    /// threads). Returns false if nothing can make progress.
+    pub fn step(&mut self) -> bool {
+        matches!(
+            self.step_once(),
+            StepOutcome::Progress | StepOutcome::Wrote(_)
+        )
+    }
+
+    fn step_once(&mut self) -> StepOutcome {
+        // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
+        // that a follower needs.
+        if std::mem::take(&mut self.last_job_was_stream_read) {
+            let outcome = self.step_next_task();
+            if matches!(outcome, StepOutcome::Progress | StepOutcome::Wrote(_)) {
+                return outcome;
+            }
+        }
+        let job = self.snapshots.take_job();
+        if let Some(job) = job {
+            self.last_job_was_stream_read =
+                matches!(job, Job::Request(SnapshotRequest::ReadStream { .. }, _));
+            self.handle_job(job);
+            return StepOutcome::Progress;
+        }
+        self.step_next_task()
+    }
+
+    /// Advances the first task, in round-robin order, that can make progress.
+    fn step_next_task(&mut self) -> StepOutcome {
+        let mut outcome = StepOutcome::Idle;
+        for _ in 0..self.tasks.len() {
+            let Some((task, responder)) = self.tasks.pop_front() else {
+                break;
+            };
+            outcome = self.step_task(task, responder);
+            if !matches!(outcome, StepOutcome::RetryLater) {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Runs one step of the task, then requeues it or responds.
+    fn step_task(&mut self, task: Task, responder: Responder) -> StepOutcome {
+        let unfinished = match task {
+            Task::Create(task) => {
+                if let Some((task, responder)) = self.creator.step(task, responder) {
+                    self.tasks.push_back((Task::Create(task), responder));
+                }
+                return StepOutcome::Progress;
+            }
+            Task::Install(mut task) => match self.installer.advance(&mut task) {
+                Ok(outcome) => Ok(outcome.zip(Some(Task::Install(task)))),
+                Err(error) => {
+                    self.installer.abort(*task, &error);
+                    Err(error)
+                }
+            },
+            Task::Remove(mut task) => match self.remover.advance(&mut self.receivers, &mut task) {
+                Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
+                Err(error) => {
+                    self.remover.abort(task, &error);
+                    Err(error)
+                }
+            },
+        };
+        match unfinished {
+            Ok(Some((outcome, task))) => {
+                self.tasks.push_back((task, responder));
+                outcome
+            }
+            ended => {
+                responder.respond(ended.map(|_| []));
+                StepOutcome::Progress
+            }
+        }
+    }
+
+    fn handle_job(&mut self, job: Job) {
+        match job {
+            Job::Request(request, responder) => self.handle_request(request, responder),
+            Job::CloseStream(stream_id) => self.streams.close(stream_id),
+            Job::CloseAbandonedStreams => self.streams.close_abandoned(),
+            Job::DeleteFiles => self.snapshots.delete_dropped_files(),
+            Job::CancelReceive(group) => self.receivers.cancel(group),
+        }
+    }
+
+    /// Responds at once, or queues a task that responds when it ends.
+    fn handle_request(&mut self, request: SnapshotRequest, responder: Responder) {
+        let task = match request {
+            SnapshotRequest::Create { group } => self.begin_create(group, Purpose::Replication),
+            SnapshotRequest::Archive { group } => self.begin_create(group, Purpose::Archive),
+            SnapshotRequest::Install {
+                group,
+                index,
+                term,
+                conf,
+            } => self.begin_install((group, index, term), conf).map(Some),
+            SnapshotRequest::RemoveReplica { group, replica_id } => {
+                self.begin_removal(group, replica_id).map(Some)
+            }
+            SnapshotRequest::AdvanceDigest(digest) => {
+                let digest = digest.advance().map_err(EngineError::from);
+                return responder.respond(digest.map(Option::unwrap_or_default));
+            }
+            SnapshotRequest::OpenStream {
+                group,
+                cross_shard_snapshot_id,
+            } => {
+                let id = self.open_stream(group, cross_shard_snapshot_id, &responder.completions);
+                return responder.respond(id.map(u32::to_le_bytes));
+            }
+            SnapshotRequest::ReadStream { stream_id } => {
+                return responder.respond(self.streams.read_next(stream_id));
+            }
+            SnapshotRequest::BeginReceive {
+                group,
+                announcement,
+            } => return responder.respond(self.receivers.begin(group, announcement)),
+            SnapshotRequest::ReceivePart {
+                group,
+                part_number,
+                bytes,
+            } => return responder.respond(self.receivers.receive_part(group, part_number, &bytes)),
+        };
+        match task {
+            Ok(Some(task)) => self.tasks.push_back((task, responder)),
+            ended => responder.respond(ended.map(|_| [])),
+        }
+    }
+
+    /// Returns `None` if the group's latest snapshot is up to date.
+    fn begin_create(&mut self, group: u32, purpose: Purpose) -> Result<Option<Task>, EngineError> {
+        if self.task_of(group).is_some() {
+            return Err(busy_error(
+                "another snapshot operation on this group is in progress",
+            ));
+        }
+        if self.tasks.len() >= CONCURRENT_TASKS_MAX {
+            return Err(busy_error(
+                "too many snapshot operations are in progress; retry later",
+            ));
+        }
+        let task = self.creator.prepare(group, purpose, self.started_count)?;
+        self.started_count += u64::from(task.is_some());
+        Ok(task.map(Task::Create))
+    }
+
+    fn begin_install(
+        &mut self,
+        key: SnapshotKey,
+        conf: Option<(u64, Vec<u8>)>,
+    ) -> Result<Task, EngineError> {
+        let (group, ..) = key;
+        self.reject_if_replacing_state(group)?;
+        let task = self.installer.prepare(key, conf)?;
+        // A snapshot that is being created would be older than the installed state.
+        self.cancel_create(group, "by a snapshot install");
+        Ok(Task::Install(Box::new(task)))
+    }
+
+    fn begin_removal(&mut self, group: u32, replica_id: u64) -> Result<Task, EngineError> {
+        self.reject_if_replacing_state(group)?;
+        self.cancel_create(group, "because the replica is being removed");
+        Ok(Task::Remove(RemoveTask::new(group, replica_id)))
+    }
+
+    /// Returns the id of the new stream.
+    fn open_stream(
+        &mut self,
+        group: u32,
+        cross_shard_snapshot_id: u64,
+        completions: &Arc<CompletionQueues>,
+    ) -> Result<u32, EngineError> {
+        if cross_shard_snapshot_id == 0 && matches!(self.task_of(group), Some(Task::Install(_))) {
+            return Err(busy_error("a snapshot is being installed"));
+        }
+        if self.streams.is_full() {
+            return Err(busy_error("too many backups are in progress; retry later"));
+        }
+        let export = self.creator.export(group, cross_shard_snapshot_id)?;
+        let header = self
+            .creator
+            .build_header(group, &export, self.started_count);
+        self.started_count += 1;
+        let id = self.started_count as u32;
+        self.streams
+            .open(id, &header, export, completions.clone())?;
+        Ok(id)
+    }
+
+    fn task_of(&self, group: u32) -> Option<&Task> {
         let mut tasks = self.tasks.iter().map(|(task, _)| task);
         tasks.find(|task| task.group() == group)
     }
 
-    pub(super) fn is_installing(&self, group: u32) -> bool {
-        matches!(self.task_of(group), Some(Task::Install(_)))
-    }
-}
-
-/// The outcome of one step of the worker.
-pub(super) enum StepOutcome {
-    Progress,
-    /// This many bytes of keys and values were written to the store.
-    Wrote(usize),
-    /// There is work, but it cannot proceed now.
-    RetryLater,
-    Idle,
-}
-
-/// Body of the snapshot thread. Returns when the engine stops.
-///
-/// Snapshot work is throttled, because it competes with client requests. After a step in which an
-/// install wrote to the store, the thread pauses to stay within `INSTALL_BYTES_PER_SECOND`, because
-/// RocksDB's compactions multiply those writes. After any other step, it pauses for as long as the
-/// step took.
-pub(crate) fn run(core: &Core) {
-    let mut backoff = BACKOFF_MIN;
-    while !core.stopped() {
-        let started = Instant::now();
-        match step_once(core) {
-            StepOutcome::Progress => {
-                backoff = BACKOFF_MIN;
-                sleep_unless_woken(core, started.elapsed().min(THROTTLE_MAX));
-            }
-            StepOutcome::Wrote(bytes) => {
-                backoff = BACKOFF_MIN;
-                let min_duration = Duration::from_secs_f64(bytes as f64 / INSTALL_BYTES_PER_SECOND);
-                sleep_unless_woken(core, min_duration.saturating_sub(started.elapsed()));
-            }
-            StepOutcome::RetryLater => {
-                sleep_unless_woken(core, backoff);
-                backoff = (backoff * 2).min(BACKOFF_MAX);
-            }
-            StepOutcome::Idle => {
-                let mut jobs = core.snapshots.jobs.lock();
-                if jobs.is_empty() && !core.stopped() {
-                    core.snapshots.wake.wait(&mut jobs);
-                }
-            }
+    fn reject_if_replacing_state(&self, group: u32) -> Result<(), EngineError> {
+        match self.task_of(group) {
+            None | Some(Task::Create(_)) => Ok(()),
+            Some(_) => Err(busy_error(
+                "a snapshot install or removal of this group is in progress",
+            )),
         }
     }
-}
 
-fn sleep_unless_woken(core: &Core, duration: Duration) {
-    let mut jobs = core.snapshots.jobs.lock();
-    if jobs.is_empty() && !core.stopped() {
-        core.snapshots.wake.wait_for(&mut jobs, duration);
-    }
-}
-
-/// Handles one job or advances one task in stepped mode (the simulator's mode, without threads).
-/// Returns false if nothing can make progress.
-pub(crate) fn step(core: &Core) -> bool {
-    matches!(
-        step_once(core),
-        StepOutcome::Progress | StepOutcome::Wrote(_)
-    )
-}
-
-fn step_once(core: &Core) -> StepOutcome {
-    let worker = &mut *core.snapshots.worker.lock();
-    // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
-    // that a follower needs.
-    if std::mem::take(&mut worker.last_job_was_stream_read) {
-        let outcome = step_next_task(core, worker);
-        if matches!(outcome, StepOutcome::Progress | StepOutcome::Wrote(_)) {
-            return outcome;
-        }
-    }
-    let job = core.snapshots.jobs.lock().pop_front();
-    if let Some(job) = job {
-        worker.last_job_was_stream_read =
-            matches!(job, Job::Request(SnapshotRequest::ReadStream { .. }, _));
-        handle_job(core, worker, job);
-        return StepOutcome::Progress;
-    }
-    step_next_task(core, worker)
-}
-
-/// Advances the first task, in round-robin order, that can make progress. Each `step` function puts
-/// its task back in the queue unless the task has ended.
-fn step_next_task(core: &Core, worker: &mut Worker) -> StepOutcome {
-    let mut outcome = StepOutcome::Idle;
-    for _ in 0..worker.tasks.len() {
-        let Some((task, responder)) = worker.tasks.pop_front() else {
-            break;
-        };
-        outcome = match task {
-            Task::Install(task) => install::step(core, worker, task, responder),
-            Task::Create(task) => create::step(core, worker, task, responder),
-            Task::Remove(task) => remove::step(core, worker, task, responder),
-        };
-        if !matches!(outcome, StepOutcome::RetryLater) {
-            break;
-        }
-    }
-    outcome
-}
-
-fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
-    let (request, responder) = match job {
-        Job::Request(request, responder) => (request, responder),
-        Job::CloseStream(stream_id) => return stream::close(worker, stream_id),
-        Job::CloseAbandonedStreams => return stream::close_abandoned(worker),
-        Job::DeleteFiles => return delete_dropped_files(core),
-        Job::CancelReceive(group) => return receive::cancel(core, worker, group),
-    };
-    match request {
-        SnapshotRequest::Create { group } => {
-            create::begin(core, worker, group, Purpose::Replication, responder)
-        }
-        SnapshotRequest::Archive { group } => {
-            create::begin(core, worker, group, Purpose::Archive, responder)
-        }
-        SnapshotRequest::AdvanceDigest(digest) => {
-            let digest = digest.advance().map_err(|e| store_error(&e));
-            let digest = digest.map(Option::unwrap_or_default);
-            responder.respond(digest.as_ref().map(String::as_bytes));
-        }
-        SnapshotRequest::OpenStream {
-            group,
-            cross_shard_snapshot_id,
-        } => {
-            // A nonzero `cross_shard_snapshot_id` selects a point-in-time view of several shards
-            // instead of the current state. `completions` identifies the JavaScript thread that
-            // reads the stream.
-            let opened = stream::open(
-                core,
-                worker,
-                group,
-                cross_shard_snapshot_id,
-                responder.completions.clone(),
-            );
-            responder.respond(opened.as_ref().map(|stream_id| &stream_id[..]));
-        }
-        SnapshotRequest::ReadStream { stream_id } => {
-            let bytes = stream::read_next(worker, stream_id);
-            responder.respond(bytes.as_ref().map(|bytes| &bytes[..]));
-        }
-        SnapshotRequest::BeginReceive {
-            group,
-            announcement,
-        } => {
-            // `announcement` describes the snapshot that the leader offers. It then arrives in
-            // numbered *parts*: the header, each chunk of rows, and the trailer. Each response
-            // names the part to send next.
-            let next_part_number = receive::begin(core, worker, group, announcement);
-            responder.respond(
-                next_part_number
-                    .as_ref()
-                    .map(|next_part_number| &next_part_number[..]),
-            );
-        }
-        SnapshotRequest::ReceivePart {
-            group,
-            part_number,
-            bytes,
-        } => {
-            let next_part_number =
-                receive::receive_part(core, worker, group, (part_number, &bytes));
-            responder.respond(
-                next_part_number
-                    .as_ref()
-                    .map(|next_part_number| &next_part_number[..]),
-            );
-        }
-        SnapshotRequest::Install {
-            group,
-            index,
-            term,
-            conf,
-        } => install::begin(core, worker, (group, index, term), conf, responder),
-        SnapshotRequest::RemoveReplica { group, replica_id } => {
-            remove::begin(core, worker, (group, replica_id), responder)
+    fn cancel_create(&mut self, group: u32, reason: &str) {
+        let is_create = |task: &Task| matches!(task, Task::Create(_)) && task.group() == group;
+        let position = self.tasks.iter().position(|(task, _)| is_create(task));
+        if let Some((Task::Create(task), responder)) = position.and_then(|at| self.tasks.remove(at))
+        {
+            let error = busy_error(&format!("snapshot creation was cancelled {reason}"));
+            self.creator.cancel(*task, responder, error);
         }
     }
 }

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::completions::CompletionQueues;
-use crate::engine::core::Group;
+use super::completions::CompletionQueues;
+use super::groups::Group;
 
 /// A pending write is postponed for at most this many execute jobs. Postponing lets one RocksDB
 /// write cover them all.
@@ -151,8 +151,8 @@ impl ApplyQueue {
         jobs.extend(same_group);
     }
 
-    /// Requeues a job for the expensive-entry thread. The caller must hold the group's permit, whose
-    /// release wakes that thread.
+    /// Requeues a job for the expensive-entry thread. The caller must hold the group's permit,
+    /// whose release wakes that thread.
     pub(super) fn push_expensive(&self, job: ExecuteJob) {
         self.state.lock().awaiting_expensive.push_back(job.group.id);
         self.push_remainder(job);

@@ -1,0 +1,643 @@
+//! Applies committed log entries to the store in two steps. Entries are first *executed* in memory,
+//! in log order, which produces their results. The accumulated apply batch is *written* to RocksDB
+//! later.
+//!
+//! Both steps run inline on the caller's thread when they are cheap, and on the apply thread
+//! otherwise. `store/store.rs` explains why results may be returned before the write.
+//!
+//! All groups share the apply thread, so it gives up on an entry that takes more than a few
+//! milliseconds, such as a long script. The *expensive-entry thread* then executes that entry. It
+//! serves the waiting groups in turn, one entry each, and delays no group with only cheap entries.
+//!
+//! `apply_queue.rs` holds the pending work, and the permits to execute and to write.
+//!
+//! SAFETY: each group's entries are executed in log order, exactly once.
+//! Claim:   no entry is executed before its predecessor, twice, or concurrently with another entry
+//!          of its group.
+//! Why:     execution requires the group's permit, also when inline, and the inline path is refused
+//!          while the group has a queued job. Each call starts after `group.executed`, which
+//!          advances only after the store has accepted the entries.
+//! Assumes: the store accepts all entries of one call or none; an engine has one apply queue.
+//! Tested:  tests/engine/apply.rs, tests/engine/crash.rs.
+//!
+//! SAFETY: reads see only written entries, and every executed entry is eventually written.
+//! Claim:   when `group.applied` is n, a read sees all entries up to n and no later ones.
+//! Why:     only the holder of the write permit advances `applied`, after the store's write has
+//!          succeeded. After a failed write the apply batch stays in the store and the
+//!          request stays in the queue, so the apply thread retries until it succeeds or the engine
+//!          fails. The entries stay in the log meanwhile: it is compacted only up to the index that
+//!          RocksDB has flushed, which never exceeds `applied`.
+//! Assumes: the store writes apply batches in order; `Store::write_all` writes everything that was
+//!          executed before the call.
+//! Tested:  tests/engine/execute.rs.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::apply_queue::{ApplyQueue, ExecuteJob, PendingWrite, Work};
+use super::cause::Cause;
+use super::completions::CompletionQueues;
+use super::error::{EngineError, ErrorCode};
+use super::groups::{Group, Groups};
+use super::health::Health;
+use super::maintenance::MaintenanceScheduler;
+use super::os_error;
+use super::reserve::DiskSpace;
+use super::split::SplitChildren;
+use crate::panics::catch_panic;
+use crate::record::{self, RecordView};
+use crate::store::{AppliedPosition, ApplyMode, CallLimits, Store, StoreError};
+use crate::wal::{Wal, WalError};
+
+/// Limit on the total size of all groups' unwritten apply batches. At the limit, execution waits
+/// until the largest batch is written. Groups that cannot be written now do not count, because they
+/// must not block the others (see `ApplyQueue::unwritable_groups`).
+const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// `Options::inline_bytes_max` limits inline writes. Executing is much cheaper, so its inline limit
+/// is this many times larger.
+const EXECUTE_INLINE_FACTOR: usize = 8;
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's lock
+/// on the group.
+const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
+/// The number of consecutive transient errors after which the storage engine stops. A full disk
+/// does not count.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// The thread that executes a step.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Runner {
+    /// The caller's thread, which never waits for the disk.
+    Inline,
+    ApplyThread,
+    ExpensiveThread,
+}
+
+impl Runner {
+    fn call_limits(self) -> CallLimits {
+        match self {
+            Runner::Inline => CallLimits::NONBLOCKING,
+            Runner::ApplyThread => CallLimits::SHORT,
+            Runner::ExpensiveThread => CallLimits::ONE_EXPENSIVE_RECORD,
+        }
+    }
+}
+
+/// The outcome of one unit of work.
+enum StepOutcome {
+    /// The job is complete.
+    Done,
+    /// Progress was made, and work remains.
+    Partial,
+    /// No progress: the work would block, or is too expensive for this thread.
+    Busy,
+    /// No progress: the disk is full, or a transient error occurred.
+    RetryLater,
+}
+
+/// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
+/// command's result, which must be equal on all replicas (safety rule 6, docs/design-safety.md).
+enum ApplyError {
+    /// The store cannot do the work now without blocking.
+    Busy,
+    DiskFull,
+    /// A retry may succeed.
+    Transient(String),
+    /// A retry cannot succeed.
+    Fatal(EngineError),
+}
+
+/// Executes and writes log entries. Each request comes with `completions`, the queues that deliver
+/// results and wake-ups to the JavaScript thread that made it.
+pub(crate) struct Applier {
+    pub apply_queue: Arc<ApplyQueue>,
+    pub wal: Arc<Wal>,
+    pub store: Arc<Store>,
+    pub groups: Arc<Groups>,
+    pub split_children: Arc<SplitChildren>,
+    pub maintenance: Arc<MaintenanceScheduler>,
+    pub disk_space: Arc<DiskSpace>,
+    pub health: Arc<Health>,
+    pub inline_bytes_max: usize,
+}
+
+impl Applier {
+    /// Executes the group's entries up to index `to`, and queues their results in `completions` for
+    /// the calling JavaScript thread. Returns true if this finished inline, and false if it was
+    /// queued for the apply thread.
+    ///
+    /// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node. Safety rule 4
+    ///   (docs/design-safety.md) allows only committed, durable entries to be applied.
+    pub fn execute(
+        &self,
+        group_id: u32,
+        to: u64,
+        completions: &Arc<CompletionQueues>,
+    ) -> Result<bool, EngineError> {
+        let mut job = self.new_job(group_id, to, /* want_results */ true, completions)?;
+        let done = self.try_execute_inline(&mut job);
+        if !done {
+            self.apply_queue.push(job);
+            self.apply_queue.wake_thread();
+        }
+        Ok(done)
+    }
+
+    /// Executes the group's entries up to index `to` and writes them to RocksDB. Returns true if
+    /// they are written when the call returns. Otherwise the apply thread writes them, together
+    /// with the pending writes of other groups.
+    ///
+    /// A client is waiting for the execution if `want_results`, and for the write if `is_urgent`. A
+    /// step with a waiting client runs inline when it is cheap.
+    ///
+    /// Queued work that is not urgent starts at the next `ApplyQueue::wake_thread`. That is called
+    /// only once per event-loop iteration for all groups, because waking a thread costs CPU time.
+    ///
+    /// @throws ERAFT_BAD_REQUEST in the same case as `execute`
+    pub fn apply(
+        &self,
+        group_id: u32,
+        to: u64,
+        want_results: bool,
+        is_urgent: bool,
+        completions: &Arc<CompletionQueues>,
+    ) -> Result<bool, EngineError> {
+        let mut job = self.new_job(group_id, to, want_results, completions)?;
+        if to <= job.group.applied.load(Ordering::Acquire) {
+            return Ok(true);
+        }
+        let is_executed = to <= job.group.executed.load(Ordering::Acquire);
+        if is_executed || (want_results || is_urgent) && self.try_execute_inline(&mut job) {
+            if is_urgent {
+                return Ok(self.write_inline_or_queue(&job.group, completions));
+            }
+            self.apply_queue
+                .push_write(PendingWrite::new(&job.group, completions));
+        } else {
+            job.write_after = true;
+            self.apply_queue.push(job);
+            if is_urgent {
+                self.apply_queue.wake_thread();
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes the group's apply batch if it holds entries whose results were already returned, so
+    /// that reads see every acknowledged client write. Returns true if reads see them all now, and
+    /// false if the RocksDB write was queued for the apply thread.
+    ///
+    /// Reads that do not wait for a specific index use this to see their client's own writes.
+    pub fn expose_acknowledged_writes(
+        &self,
+        group: u32,
+        completions: &Arc<CompletionQueues>,
+    ) -> bool {
+        let group = self.groups.get_or_create(group);
+        let acknowledged = group.results_queued.load(Ordering::Acquire);
+        acknowledged <= group.applied.load(Ordering::Acquire)
+            || self.write_inline_or_queue(&group, completions)
+    }
+
+    fn new_job(
+        &self,
+        group: u32,
+        to: u64,
+        want_results: bool,
+        completions: &Arc<CompletionQueues>,
+    ) -> Result<ExecuteJob, EngineError> {
+        let group = self.groups.get_or_create(group);
+        let durable = group.durable_index(self.wal.durable_seq());
+        if to > durable {
+            return Err(EngineError::bad_request(format!(
+                "cannot apply group {} up to index {to}: the log is durable only up to index {durable}",
+                group.id
+            )));
+        }
+        Ok(ExecuteJob {
+            group,
+            to,
+            completions: completions.clone(),
+            want_results,
+            write_after: false,
+            attempts: 0,
+        })
+    }
+
+    /// Tries to execute the job on the caller's thread. Returns false if the job must go to the
+    /// apply thread, which also retries and classifies any error.
+    fn try_execute_inline(&self, job: &mut ExecuteJob) -> bool {
+        let Some(_permit) = self.apply_queue.try_execute_permit(job.group.id) else {
+            return false;
+        };
+        if job.to <= job.group.executed.load(Ordering::Acquire) {
+            return true;
+        }
+        self.fits_inline(job)
+            && matches!(
+                self.execute_step(job, Runner::Inline),
+                Ok(StepOutcome::Done)
+            )
+    }
+
+    /// Returns true if the job's remaining entries are in memory and within the inline limit, and
+    /// there is capacity for their results and their apply batch.
+    fn fits_inline(&self, job: &ExecuteJob) -> bool {
+        let group = job.group.id;
+        if !job.completions.has_results_capacity() || self.group_to_write_first().is_some() {
+            return false;
+        }
+        let from = job.group.executed.load(Ordering::Acquire) + 1;
+        let bytes_max = self.inline_bytes_max * EXECUTE_INLINE_FACTOR;
+        // The WAL's tail is its in-memory copy of the newest entries.
+        let Some((chunks, last)) = self.wal.tail_chunks(group, from, job.to, bytes_max) else {
+            return false;
+        };
+        let bytes: usize = chunks.iter().map(|chunk| chunk.len()).sum();
+        bytes <= bytes_max && last == job.to
+    }
+
+    /// Returns the group with the largest apply batch if the unwritten batches have reached
+    /// `UNWRITTEN_BYTES_MAX`. That batch must be written before execution continues.
+    fn group_to_write_first(&self) -> Option<u32> {
+        let unwritable = self.apply_queue.unwritable_groups();
+        // *Open batch* is the store's name for an unwritten apply batch.
+        let is_full = self.store.open_batch_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
+        is_full
+            .then(|| self.store.largest_group_excluding(&unwritable))
+            .flatten()
+    }
+
+    /// Writes the group's apply batch inline if it is small and the apply queue is idle, and
+    /// returns true. Otherwise queues an urgent write and returns false.
+    fn write_inline_or_queue(
+        &self,
+        group: &Arc<Group>,
+        completions: &Arc<CompletionQueues>,
+    ) -> bool {
+        let done = self.try_write_inline(group);
+        if !done {
+            self.apply_queue
+                .push_urgent_write(PendingWrite::new(group, completions));
+        }
+        done
+    }
+
+    fn try_write_inline(&self, group: &Arc<Group>) -> bool {
+        let Some(_permit) = self.apply_queue.try_write_permit(group.id) else {
+            return false;
+        };
+        self.store.open_batch_bytes(group.id) <= self.inline_bytes_max
+            && self
+                .write_all(std::slice::from_ref(group), /* non_blocking */ true)
+                .is_ok()
+    }
+
+    /// Body of the apply thread. Returns when the engine stops.
+    pub fn run(&self) {
+        self.run_as(Runner::ApplyThread);
+    }
+
+    /// Body of the expensive-entry thread. Returns when the engine stops.
+    pub fn run_expensive(&self) {
+        self.run_as(Runner::ExpensiveThread);
+    }
+
+    fn run_as(&self, runner: Runner) {
+        let mut backoff = BACKOFF_MIN;
+        while !self.health.stopped() {
+            match self.run_once(runner, /* may_wait */ true) {
+                Some(true) => backoff = BACKOFF_MIN,
+                Some(false) => {
+                    self.apply_queue.back_off(backoff, || self.health.stopped());
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
+                }
+                None if runner == Runner::ExpensiveThread => self
+                    .apply_queue
+                    .wait_for_expensive_work(|| self.health.stopped()),
+                None => self.apply_queue.wait_for_work(|| self.health.stopped()),
+            }
+        }
+    }
+
+    /// Runs one unit of work on the caller's thread, for the simulator, which has no apply thread.
+    /// Returns false if there is no work or it cannot make progress.
+    pub fn step(&self) -> bool {
+        [Runner::ApplyThread, Runner::ExpensiveThread]
+            .into_iter()
+            .any(|runner| self.run_once(runner, /* may_wait */ false) == Some(true))
+    }
+
+    /// Runs one unit of queued work and requeues the remainder. Returns `None` if there is no work,
+    /// `Some(true)` after progress, and `Some(false)` if the work must be retried later. With
+    /// `may_wait`, blocks while the job's queue of command results is full.
+    fn run_once(&self, runner: Runner, may_wait: bool) -> Option<bool> {
+        let work = match runner {
+            Runner::ExpensiveThread => self.apply_queue.take_expensive_work(),
+            _ => self.apply_queue.take_work(),
+        };
+        // Until it is dropped, the permit keeps other threads from doing conflicting work.
+        match work? {
+            Work::Write(pending, _permit) => Some(self.write_pending(pending)),
+            Work::Execute(job, permit) => {
+                let has_progressed = self.execute_job(job, runner, may_wait);
+                drop(permit);
+                if runner == Runner::ExpensiveThread {
+                    // The apply thread may have gone to sleep, and the job may be back in its
+                    // queue.
+                    self.apply_queue.wake_thread();
+                }
+                Some(has_progressed)
+            }
+        }
+    }
+
+    /// Writes the executed entries of all `pending` groups in one RocksDB write. Returns false if
+    /// that failed.
+    fn write_pending(&self, pending: Vec<PendingWrite>) -> bool {
+        let groups: Vec<_> = pending.iter().map(|write| write.group.clone()).collect();
+        let Err(failure) = self.write_all(&groups, /* non_blocking */ false) else {
+            pending.iter().for_each(|write| write.completions.wake());
+            return true;
+        };
+        let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
+        let mut attempts = pending
+            .iter()
+            .map(|write| write.attempts)
+            .max()
+            .unwrap_or(0);
+        match self.retry_or_fail(failure, &mut attempts, |reason| write_failed(&ids, reason)) {
+            Ok(_) => self.apply_queue.push_failed_writes(pending, attempts),
+            Err(error) => self.health.fail(error),
+        }
+        false
+    }
+
+    /// Executes one step of the job and requeues the remainder. Returns false if it must be retried
+    /// later.
+    fn execute_job(&self, mut job: ExecuteJob, runner: Runner, may_wait: bool) -> bool {
+        // Backpressure: produce no more results until the JavaScript thread has consumed earlier
+        // ones.
+        if job.want_results && may_wait {
+            job.completions
+                .wait_for_results_capacity(&|| self.health.stopped());
+        } else if job.want_results && !job.completions.has_results_capacity() {
+            self.apply_queue.push_remainder(job);
+            return false;
+        }
+        // If unwritten effects take too much memory, first write those of the group that has the
+        // most.
+        if let Some(group) = self.group_to_write_first() {
+            let group = self.groups.get_or_create(group);
+            self.apply_queue
+                .push_urgent_write(PendingWrite::new(&group, &job.completions));
+            self.apply_queue.push_remainder(job);
+            return true;
+        }
+        let outcome = self.execute_step(&mut job, runner);
+        if runner == Runner::ExpensiveThread
+            && matches!(outcome, Ok(StepOutcome::Done | StepOutcome::Partial))
+        {
+            // Write after each expensive entry. Only written entries are flushed, and a flush is
+            // what keeps them from being executed again after a crash.
+            self.apply_queue.push_urgent_write(job.pending_write());
+        }
+        match outcome {
+            Ok(StepOutcome::Done) => {
+                if job.write_after {
+                    self.apply_queue.push_write(job.pending_write());
+                }
+                job.completions.wake();
+            }
+            Ok(StepOutcome::Partial) => {
+                job.completions.wake();
+                self.apply_queue.push_remainder(job);
+            }
+            Ok(StepOutcome::Busy) if runner == Runner::ApplyThread => {
+                self.apply_queue.push_expensive(job)
+            }
+            Ok(StepOutcome::Busy | StepOutcome::RetryLater) => {
+                self.apply_queue.push_remainder(job);
+                return false;
+            }
+            Err(error) => self.health.fail(error),
+        }
+        true
+    }
+
+    /// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the commands' results for the
+    /// JavaScript thread and advances `group.executed`.
+    fn execute_step(
+        &self,
+        job: &mut ExecuteJob,
+        runner: Runner,
+    ) -> Result<StepOutcome, EngineError> {
+        let group = job.group.clone();
+        let from = group.executed.load(Ordering::Acquire) + 1;
+        if from > job.to {
+            return Ok(StepOutcome::Done);
+        }
+        let mut results = Vec::new();
+        match self.read_and_execute(job, from, runner, &mut results) {
+            Ok(executed) => {
+                job.attempts = 0;
+                // Queue the results first, so that a thread that sees the new index also finds
+                // them.
+                job.completions.push_results(group.id, results);
+                group.executed.store(executed.index, Ordering::Release);
+                // Clients may see these results from now on. Record the index, so that a later read
+                // can first have these entries written to RocksDB.
+                if job.want_results {
+                    group
+                        .results_queued
+                        .store(executed.index, Ordering::Release);
+                }
+                // Write a shard split immediately. Until it is written, the group that was split
+                // cannot execute further entries, and the new group cannot serve requests.
+                if self.store.has_pending_split(group.id) {
+                    self.apply_queue
+                        .push_urgent_write(PendingWrite::new(&group, &job.completions));
+                }
+                Ok(if executed.index >= job.to {
+                    StepOutcome::Done
+                } else {
+                    StepOutcome::Partial
+                })
+            }
+            Err(error) => self.retry_or_fail(error, &mut job.attempts, |reason| {
+                apply_failed(group.id, from, reason)
+            }),
+        }
+    }
+
+    /// Writes the apply batches of `groups` in one RocksDB write, and advances their applied
+    /// indexes. With `non_blocking` it fails with `Busy` if RocksDB would stall the write.
+    fn write_all(&self, groups: &[Arc<Group>], non_blocking: bool) -> Result<(), ApplyError> {
+        let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
+        catch_panic(|| self.store.write_all(&ids, non_blocking))
+            .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
+            .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
+        // Scans slow down while many deletions are in the memtables.
+        if self.store.has_many_deletions() {
+            self.maintenance.request_flush();
+        }
+        self.disk_space.set_store_full(false);
+        // Requests a flush if the memtables are large, and checks the free disk space.
+        self.maintenance.on_store_write();
+        // If this write split a group, create the new (child) group's log in the WAL and notify the
+        // JavaScript threads. This comes first, so that a thread that sees the parent's new applied
+        // index also finds the child.
+        self.split_children
+            .start_and_report()
+            .map_err(ApplyError::Fatal)?;
+        for group in groups {
+            let applied = self.store.applied(group.id);
+            // A revision is the sequence number of a command, as in etcd.
+            group.revision.store(applied.revision, Ordering::Release);
+            group.applied.store(applied.index, Ordering::Release);
+        }
+        // Threads poll this count to detect progress. Increment it last, so that a thread that sees
+        // the new count also sees the new indexes.
+        self.groups.apply_count.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+
+    /// Returns `Busy` or `RetryLater` if the failure is retryable, and otherwise the error that
+    /// stops the storage engine. Counts transient errors in `attempts`. Once that count reaches
+    /// `ATTEMPTS_MAX`, calls `fatal_error` with the last error's text.
+    fn retry_or_fail(
+        &self,
+        failure: ApplyError,
+        attempts: &mut u32,
+        fatal_error: impl Fn(&str) -> EngineError,
+    ) -> Result<StepOutcome, EngineError> {
+        match failure {
+            ApplyError::Busy => Ok(StepOutcome::Busy),
+            ApplyError::DiskFull => {
+                self.disk_space.set_store_full(true);
+                Ok(StepOutcome::RetryLater)
+            }
+            ApplyError::Transient(reason) => {
+                *attempts += 1;
+                if *attempts < ATTEMPTS_MAX {
+                    return Ok(StepOutcome::RetryLater);
+                }
+                Err(fatal_error(&reason))
+            }
+            ApplyError::Fatal(error) => Err(error),
+        }
+    }
+
+    /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
+    /// copying if possible, and otherwise from disk. Returns the position of the last executed
+    /// entry.
+    fn read_and_execute(
+        &self,
+        job: &ExecuteJob,
+        from: u64,
+        runner: Runner,
+        results: &mut Vec<u8>,
+    ) -> Result<AppliedPosition, ApplyError> {
+        let group = job.group.id;
+        if let Some((chunks, _)) = self.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
+            // A record is one encoded log entry. `records_without_checksum_check` does not verify
+            // their checksums again.
+            let mut records = chunks
+                .iter()
+                .flat_map(|chunk| record::records_without_checksum_check(chunk))
+                .map_while(Result::ok);
+            return self.execute_records(job, from, &mut records, runner, results);
+        }
+        if runner == Runner::Inline {
+            return Err(ApplyError::Busy);
+        }
+        let chunk = self
+            .wal
+            .read(group, from, job.to, EXECUTE_BYTES_MAX)
+            .map_err(|error| classify_wal_error(group, from, &error))?;
+        let mut records = record::records_without_checksum_check(&chunk).map_while(Result::ok);
+        self.execute_records(job, from, &mut records, runner, results)
+    }
+
+    fn execute_records<'r>(
+        &self,
+        job: &ExecuteJob,
+        from: u64,
+        records: &mut dyn Iterator<Item = RecordView<'r>>,
+        runner: Runner,
+        results: &mut Vec<u8>,
+    ) -> Result<AppliedPosition, ApplyError> {
+        let group = job.group.id;
+        let mode = ApplyMode {
+            wants_results: job.want_results,
+            no_slowdown: runner == Runner::Inline,
+        };
+        let mut log_bytes = 0;
+        let mut records = records.inspect(|record| log_bytes += record.bytes().len());
+        let (executed, cost) = self
+            .store
+            .execute_within(runner.call_limits(), group, &mut records, mode, results)
+            .map_err(|error| {
+                classify_store_error(error, |reason| apply_failed(group, from, reason))
+            })?;
+        // Success without progress would make the caller loop forever.
+        if executed.index < from {
+            return Err(ApplyError::Fatal(apply_failed(
+                group,
+                from,
+                "the log has no entry at that index",
+            )));
+        }
+        self.maintenance.on_executed(log_bytes, cost);
+        Ok(executed)
+    }
+}
+
+fn classify_store_error(
+    error: StoreError,
+    fatal_error: impl Fn(&str) -> EngineError,
+) -> ApplyError {
+    match error {
+        StoreError::Busy => ApplyError::Busy,
+        StoreError::DiskFull { .. } => ApplyError::DiskFull,
+        StoreError::Io { .. } => ApplyError::Transient(error.to_string()),
+        other => ApplyError::Fatal(fatal_error(&other.to_string())),
+    }
+}
+
+fn classify_wal_error(group: u32, from: u64, error: &WalError) -> ApplyError {
+    match error {
+        WalError::Io { .. } => ApplyError::Transient(error.to_string()),
+        other => ApplyError::Fatal(apply_failed(group, from, &other.to_string())),
+    }
+}
+
+fn apply_failed(group: u32, index: u64, reason: &str) -> EngineError {
+    EngineError::detailed(
+        ErrorCode::CannotApply,
+        &format!("cannot apply entry {index} of group {group}; this node has stopped"),
+        reason,
+        "if the entry's kind or version is unknown, upgrade eraft; if the entry is corrupt, copy the data from another replica",
+        "neither this entry nor any later one was applied",
+    ).with_cause(Cause::ApplyFailed { group, index })
+}
+
+fn write_failed(groups: &[u32], reason: &str) -> EngineError {
+    let ids: Vec<String> = groups.iter().map(u32::to_string).collect();
+    let noun = if ids.len() == 1 { "group" } else { "groups" };
+    EngineError::detailed(
+        ErrorCode::Failed,
+        &format!(
+            "cannot write the store of {noun} {}; this node has stopped",
+            ids.join(", ")
+        ),
+        reason,
+        &os_error::restart_remedy(reason),
+        "no acknowledged write was lost",
+    )
+    .with_cause(Cause::StoreWriteFailed)
+}

@@ -1,0 +1,1055 @@
+//! `EngineHandle`, the entry point of every call from JavaScript into the storage engine. The
+//! engine runs the WAL, the snapshots and the *store*, which is the key-value state machine on
+//! RocksDB.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use super::completions::{CompletionQueues, Notify};
+use super::core::Core;
+use super::error::{EngineError, ErrorCode};
+use super::groups::Group;
+use super::health::Health;
+use super::identity::Identity;
+use super::lifecycle::Engine;
+use super::open::GroupRecovery;
+use super::os_error::write_error;
+use super::reads::{ReadOutcome, ReadRequest};
+use super::snapshots::catalog::SnapshotInfo;
+use super::snapshots::manager::{SnapshotManager, SnapshotRequest};
+use crate::record;
+use crate::snapshot::{Announcement, PART_BYTES_MAX, SnapshotId};
+use crate::store::{CachedRead, KeyRange, SplitChild, StoreStatus, TxnLockInfo};
+use crate::wal::{Batch, DurableGroup, HardState, WalError, WalStatus};
+
+/// One JavaScript thread's access to an engine. Each handle has its own completion queues, for the
+/// *results* of executed log entries and the *responses* to asynchronous requests.
+pub struct EngineHandle {
+    engine: Arc<Engine>,
+    completions: Arc<CompletionQueues>,
+    /// A reusable buffer in which synchronous reads build their output.
+    scratch: Mutex<Vec<u8>>,
+    attached: AtomicBool,
+}
+
+/// The result of `poll`. Mirrors `StorageProgress` in ts/storage/storage.ts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// Each write submitted to the WAL gets a sequence number. All writes up to this number are
+    /// durable.
+    pub durable_seq: u64,
+    /// The terms and votes of all writes up to this sequence number are durable. It can exceed
+    /// `durable_seq`, because they are written ahead of queued log entries.
+    pub durable_hard_state_seq: u64,
+    /// The numeric code of the error that stopped the engine. Zero while the engine is healthy.
+    pub failure_code: u16,
+    pub disk_full: bool,
+    /// How long the fsync in progress has been running. Zero if there is none.
+    pub sync_pending_micros: u64,
+    /// The bytes waiting for `take_results`.
+    pub results_bytes: u64,
+    /// The bytes waiting for `take_responses`.
+    pub responses_bytes: u64,
+    /// The size of the WAL on disk.
+    pub log_bytes: u64,
+    /// The size of the store on disk.
+    pub store_bytes: u64,
+    /// Bytes submitted to the WAL that are not yet durable.
+    pub queued_bytes: u64,
+    /// The number of completed store writes and snapshot installs. When it changes, an applied
+    /// index may have advanced.
+    pub apply_count: u64,
+    /// The number of completed memtable flushes.
+    pub flush_count: u64,
+    /// The number of Raft groups that shard splits have created since the engine was opened.
+    pub split_count: u64,
+}
+
+/// Statistics for metrics.
+pub struct Stats {
+    pub log: WalStatus,
+    pub store: StoreStatus,
+    /// The number of memtable flushes that failed because the disk was full.
+    pub flush_disk_full_count: u64,
+}
+
+impl EngineHandle {
+    /// Attaches a handle to `engine`. `notify` is called when there is something to `poll`.
+    pub fn new(engine: Arc<Engine>, notify: Option<Notify>) -> Result<EngineHandle, EngineError> {
+        let completions = engine.with_core(|core| {
+            // In stepped mode (see `step`) the simulator polls, and needs no notifications.
+            let notify = notify.filter(|_| !core.options.stepped);
+            let (results_max, responses_max) = (
+                core.options.results_bytes_max,
+                core.options.responses_bytes_max,
+            );
+            let completions = Arc::new(CompletionQueues::new(notify, results_max, responses_max));
+            core.subscribers.add(&completions);
+            Ok(completions)
+        })?;
+        engine.handle_count.fetch_add(1, Ordering::SeqCst);
+        Ok(EngineHandle {
+            engine,
+            completions,
+            scratch: Mutex::default(),
+            attached: AtomicBool::new(true),
+        })
+    }
+
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// Releases the handle: no further notifications or results are delivered. Detaching the last
+    /// handle closes the engine. Idempotent.
+    pub fn detach(&self) {
+        if self.attached.swap(false, Ordering::SeqCst) {
+            self.completions.detach();
+            if self.engine.handle_count.fetch_sub(1, Ordering::SeqCst) == 1 {
+                self.engine.close(/* flush */ false);
+                return;
+            }
+            let result = self.engine.with_core(|core| {
+                // Close the backup streams that this handle was reading.
+                core.snapshots.close_abandoned_streams();
+                Ok(())
+            });
+            let _ = result; // fails only if the engine is closed, which ends all streams
+        }
+    }
+
+    /// Runs `work` on the engine's shared state. Fails if this handle is detached or the engine is
+    /// closed.
+    fn with_core<R>(
+        &self,
+        work: impl FnOnce(&Core) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
+        if !self.attached.load(Ordering::SeqCst) {
+            return Err(EngineError::closed());
+        }
+        self.engine.with_core(work)
+    }
+
+    /// Like `with_core`, but returns an error once the engine has failed.
+    fn with_healthy_core<R>(
+        &self,
+        work: impl FnOnce(&Core) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
+        self.with_core(|core| {
+            core.health.check_healthy()?;
+            work(core)
+        })
+    }
+
+    /// Returns the state of each group at the time the directory was opened.
+    pub fn recovered(&self) -> &[GroupRecovery] {
+        self.engine.recovered()
+    }
+
+    /// Returns the record that identifies the data directory and its node.
+    pub fn identity(&self) -> Result<Identity, EngineError> {
+        self.with_core(|core| Ok(*core.identity.lock()))
+    }
+
+    /// Returns the random id that becomes the cluster id if this node bootstraps the cluster. It
+    /// stays the same until the next start.
+    pub fn candidate_cluster_id(&self) -> Result<[u8; 16], EngineError> {
+        self.with_core(|core| Ok(core.options.random_id()))
+    }
+
+    /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
+    /// acknowledged an entry. Call it before the node first does so.
+    ///
+    /// Errors: ERAFT_IO, ERAFT_DISK_FULL. The flag then stays set.
+    pub fn mark_initialized(&self) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            let mut identity = core.identity.lock();
+            if identity.uninitialized {
+                let initialized = Identity {
+                    uninitialized: false,
+                    ..*identity
+                };
+                // This returns the raw I/O error, so that `write_error` can recognize a full disk.
+                let written = initialized.write_returning_io_error(core.dir.fs(), core.dir.path());
+                written.map_err(|error| write_error(core.dir.path(), &error))?;
+                *identity = initialized;
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the engine's progress, and re-arms `notify`, which is called at most once between
+    /// two polls. A closed engine reports the failure ERAFT_CLOSED.
+    pub fn poll(&self) -> Progress {
+        self.completions.arm();
+        let progress = self.with_core(|core| {
+            let wal_progress = core.wal.progress();
+            Ok(Progress {
+                durable_seq: wal_progress.durable_seq,
+                durable_hard_state_seq: wal_progress.durable_votes_seq,
+                failure_code: core
+                    .health
+                    .failure()
+                    .map_or(0, |error| error.code.wire_code()),
+                disk_full: wal_progress.disk_full || core.disk_space.is_full(),
+                sync_pending_micros: wal_progress.sync_pending_micros,
+                results_bytes: self.completions.results_bytes() as u64,
+                responses_bytes: self.completions.responses_bytes() as u64,
+                log_bytes: wal_progress.bytes,
+                store_bytes: core.maintenance.store_bytes.load(Ordering::Relaxed),
+                queued_bytes: wal_progress.queued_bytes as u64,
+                apply_count: core.groups.apply_count.load(Ordering::Acquire),
+                flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),
+                split_count: core.split_children.count.load(Ordering::Acquire),
+            })
+        });
+        progress.unwrap_or_else(|error| Progress {
+            failure_code: error.code.wire_code(),
+            ..Progress::default()
+        })
+    }
+
+    pub fn failure(&self) -> Option<EngineError> {
+        self.with_core(|core| Ok(core.health.failure().cloned()))
+            .unwrap_or_else(Some)
+    }
+
+    pub fn stats(&self) -> Result<Stats, EngineError> {
+        self.with_core(|core| {
+            let flush_disk_full_count = core
+                .maintenance
+                .flush_disk_full_count
+                .load(Ordering::Relaxed);
+            Ok(Stats {
+                log: core.wal.status(),
+                store: core.store.status(),
+                flush_disk_full_count,
+            })
+        })
+    }
+
+    /// Runs one unit of work in stepped mode, in which the engine has no threads and the simulator
+    /// drives it. Tries the WAL, apply, reads, snapshots and maintenance, in that order. Returns
+    /// false if all are idle.
+    pub fn step(&self) -> Result<bool, EngineError> {
+        self.with_core(|core| {
+            if !core.options.stepped {
+                return Err(EngineError::bad_request(
+                    "step() requires stepped mode, but this engine runs threads",
+                ));
+            }
+            let has_failed = core.health.failure().is_some();
+            Ok(!has_failed
+                && (core.wal.step()
+                    || core.applier.step()
+                    || core.reads.step()
+                    || core.snapshot_worker.lock().step()
+                    || core.maintainer.step()))
+        })
+    }
+
+    /// Sets the simulated clock in stepped mode. The clock measures sync latency, and expires the
+    /// RocksDB snapshots that scans have pinned.
+    pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.clock.set_ms(ms);
+            Ok(())
+        })
+    }
+}
+
+impl Drop for EngineHandle {
+    fn drop(&mut self) {
+        self.detach();
+    }
+}
+
+/// The WAL methods of `EngineHandle` (append, read, compact), and access to the incarnations file.
+///
+/// A *record* is one encoded log entry. A *submission* is one batch of records and hard states; it
+/// is durable once the WAL's `durable_seq` reaches its *WAL sequence number*. An *incarnation* is
+/// one start of this data directory; peers remember incarnations to detect that an older copy was
+/// put back (a *rollback*).
+impl EngineHandle {
+    /// Queues hard states (each with its group id) followed by records as one WAL submission, and
+    /// returns its WAL sequence number. Call `start_wal_write` afterwards.
+    ///
+    /// @throws ERAFT_OVERLOADED if `records` is not empty and more than `queue_bytes_max` bytes
+    ///   already wait for the disk; ERAFT_BAD_REQUEST if `records` is malformed
+    pub fn submit(
+        &self,
+        records: &[u8],
+        hard_states: Vec<(u32, HardState)>,
+    ) -> Result<u64, EngineError> {
+        self.with_healthy_core(|core| {
+            let progress = core.wal.progress();
+            if !records.is_empty() && progress.queued_bytes as u64 > core.options.queue_bytes_max {
+                return Err(EngineError::new(
+                    ErrorCode::Overloaded,
+                    "too many log writes are waiting for the disk (queueBytesMax exceeded); retry later",
+                ));
+            }
+            let mut last_indexes: Vec<(Arc<Group>, u64)> = Vec::new();
+            // `records_without_checksum_check` does not check checksums. They were computed or
+            // verified earlier.
+            for record_view in record::records_without_checksum_check(records) {
+                let header = record_view
+                    .map_err(|e| EngineError::bad_request(e.to_string()))?
+                    .header();
+                match last_indexes.last_mut() {
+                    Some((group, last)) if group.id == header.group => *last = header.index,
+                    _ => last_indexes.push((core.groups.get_or_create(header.group), header.index)),
+                }
+            }
+            let batch = Batch {
+                hard_states,
+                records: records.to_vec(),
+                ..Batch::default()
+            };
+            // Unlike `wal.submit`, `enqueue` does not wake the WAL thread.
+            let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(&core.health, &e))?;
+            for (group, last) in last_indexes {
+                group.record_submission(wal_seq, last);
+                // The result is unused. This call also drops the group's entries for submissions
+                // that are now durable, so that they do not accumulate.
+                group.durable_index(progress.durable_seq);
+            }
+            Ok(wal_seq)
+        })
+    }
+
+    /// Wakes the WAL thread to write the queued submissions.
+    pub fn start_wal_write(&self) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.wal.wake_writer();
+            Ok(())
+        })
+    }
+
+    /// Queues a WAL write of the group's Raft configuration as of `index`, and wakes the WAL
+    /// thread. Returns the WAL sequence number.
+    pub fn save_conf(&self, group: u32, index: u64, conf: &[u8]) -> Result<u64, EngineError> {
+        self.with_healthy_core(|core| {
+            let batch = Batch {
+                confs: vec![(group, index, conf.to_vec())],
+                ..Batch::default()
+            };
+            let wal_seq = core
+                .wal
+                .submit(batch)
+                .map_err(|e| submit_error(&core.health, &e))?;
+            core.groups
+                .get_or_create(group)
+                .record_conf(index, conf.to_vec());
+            Ok(wal_seq)
+        })
+    }
+
+    /// Copies the records `from..=to` from the WAL's in-memory tail to `out`. Stops before
+    /// exceeding `bytes_max`, but copies at least one record. Returns the number of bytes copied, 0
+    /// if `from` is not in memory, or -n if `out` is too small and needs n bytes.
+    pub fn read_tail(
+        &self,
+        group: u32,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+        out: &mut [u8],
+    ) -> Result<i64, EngineError> {
+        self.with_core(|core| {
+            let Some((chunks, _)) = core.wal.tail_chunks(group, from, to, bytes_max) else {
+                return Ok(0);
+            };
+            let bytes: usize = chunks.iter().map(|chunk| chunk.len()).sum();
+            if bytes > out.len() {
+                return Ok(-(bytes as i64));
+            }
+            let mut remaining = out;
+            for chunk in &chunks {
+                let (front, tail) = remaining.split_at_mut(chunk.len());
+                front.copy_from_slice(chunk);
+                remaining = tail;
+            }
+            Ok(bytes as i64)
+        })
+    }
+
+    /// Like `read_tail`, but reads from disk asynchronously. The records arrive later in this
+    /// handle's response queue, labelled with the caller's request id `tag`.
+    pub fn fetch_records(
+        &self,
+        group: u32,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.read_queue.submit(
+                ReadRequest::LogEntries {
+                    group,
+                    from,
+                    to,
+                    bytes_max,
+                },
+                tag,
+                &self.completions,
+            );
+            Ok(())
+        })
+    }
+
+    /// Allows log compaction up to `index`. Compaction runs in the background, and keeps the
+    /// entries whose effects the store has not flushed to disk (safety rule 5,
+    /// docs/design-safety.md).
+    pub fn allow_compaction(&self, group: u32, index: u64) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.groups
+                .get_or_create(group)
+                .compactable_index
+                .fetch_max(index, Ordering::Relaxed);
+            core.maintenance.request_compaction(group);
+            Ok(())
+        })
+    }
+
+    /// Returns the part of the group's log that completed syncs have made durable.
+    pub fn durable_log(&self, group: u32) -> Result<DurableGroup, EngineError> {
+        self.with_core(|core| {
+            let empty_log = DurableGroup {
+                first_index: 1,
+                ..DurableGroup::default()
+            };
+            Ok(core.wal.durable_group(group).unwrap_or(empty_log))
+        })
+    }
+
+    /// Records durably that the group's damaged log has been repaired: its peers have sent again
+    /// everything that this replica may have acknowledged.
+    ///
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the group then still counts as damaged
+    pub fn set_repaired(&self, group: u32) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
+            // both causes.
+            core.incarnations.clear_rollback_suspicion(group)?;
+            core.wal.set_repaired(group).map_err(|error| {
+                let is_resource_exhausted = error.is_resource_exhausted();
+                let code = if is_resource_exhausted {
+                    ErrorCode::DiskFull
+                } else {
+                    ErrorCode::Io
+                };
+                EngineError::new(code, error.to_string())
+            })
+        })
+    }
+
+    /// Returns the id of the current incarnation, or 0 if incarnations are not tracked.
+    pub fn incarnation(&self) -> Result<u64, EngineError> {
+        self.with_core(|core| Ok(core.incarnations.lock().current()))
+    }
+
+    /// Returns true if `incarnation` is a past or current incarnation of this data directory.
+    pub fn has_incarnation(&self, incarnation: u64) -> Result<bool, EngineError> {
+        self.with_core(|core| Ok(core.incarnations.lock().contains(incarnation)))
+    }
+
+    /// Returns the bytes last passed to `set_membership_record`, in this or an earlier incarnation.
+    pub fn membership_record(&self) -> Result<Vec<u8>, EngineError> {
+        self.with_core(|core| Ok(core.incarnations.lock().membership_record.clone()))
+    }
+
+    /// Stores this node's information about the other nodes, which is opaque to the engine. It is
+    /// persisted in the background, without a completion notification.
+    pub fn set_membership_record(&self, bytes: &[u8]) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.incarnations.lock().membership_record = bytes.to_vec();
+            core.maintenance.request_incarnations_write();
+            Ok(())
+        })
+    }
+
+    /// Records that this data directory may have been rolled back, and so may have lost votes or
+    /// acknowledged entries. Every later start reports all groups as damaged, until `set_repaired`
+    /// has been called for each. Persisted in the background.
+    pub fn set_rollback_suspected(&self, reason: &str) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.incarnations.suspect_rollback(reason, &core.groups);
+            core.maintenance.request_incarnations_write();
+            Ok(())
+        })
+    }
+
+    /// Returns the index just before the first entry that the log still holds.
+    pub fn compacted_index(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_core(|core| {
+            let found = core.wal.group(group);
+            Ok(found.map_or(0, |log| log.first_index.saturating_sub(1)))
+        })
+    }
+}
+
+/// Converts a WAL submission error into the error that the caller receives.
+fn submit_error(health: &Health, error: &WalError) -> EngineError {
+    match error {
+        WalError::Closed => EngineError::closed(),
+        WalError::InvalidBatch { .. }
+        | WalError::Compacted { .. }
+        | WalError::OutOfRange { .. } => EngineError::bad_request(error.to_string()),
+        _ => health
+            .failure()
+            .cloned()
+            .unwrap_or_else(|| EngineError::new(ErrorCode::Failed, error.to_string())),
+    }
+}
+
+/// The state machine methods of `EngineHandle`, through which a JavaScript thread applies log
+/// entries and reads the key-value store of a Raft group.
+///
+/// Entries are first *executed* in memory, which produces their *results*, and later *applied*:
+/// written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
+/// possibly before reads see it. Reads therefore first call `expose_acknowledged_writes`, which
+/// applies such writes or queues that work. If it only queues the work, `get_cached` gives up,
+/// while `read` and `scan` go ahead and may miss those writes.
+///
+/// An asynchronous request takes a `tag`, a caller-chosen id that its *response* repeats. Results
+/// and responses wait in `self.completions` until they are taken. A *read snapshot* is a RocksDB
+/// snapshot that is kept open.
+impl EngineHandle {
+    /// Executes entries up to index `to` and queues their results. Returns true if that is done,
+    /// and false if the work was queued for the apply thread.
+    pub fn execute(&self, group: u32, to: u64) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| core.applier.execute(group, to, &self.completions))
+    }
+
+    /// Applies entries up to index `to` without delay, because a caller is waiting. With
+    /// `want_results`, also queues their results. Returns true if they are applied, and false if
+    /// the work was queued for the apply thread.
+    pub fn apply(&self, group: u32, to: u64, want_results: bool) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| {
+            core.applier.apply(
+                group,
+                to,
+                want_results,
+                /* is_urgent */ true,
+                &self.completions,
+            )
+        })
+    }
+
+    /// Wakes the apply thread to start the work that `apply_deferred` has queued.
+    pub fn start_deferred_apply(&self) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.apply_queue.wake_thread();
+            Ok(())
+        })
+    }
+
+    /// Like `apply`, but does not wake the apply thread if it queues the work. That work waits for
+    /// the next wake-up, for example by `start_deferred_apply`.
+    pub fn apply_deferred(
+        &self,
+        group: u32,
+        to: u64,
+        want_results: bool,
+    ) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| {
+            core.applier.apply(
+                group,
+                to,
+                want_results,
+                /* is_urgent */ false,
+                &self.completions,
+            )
+        })
+    }
+
+    /// Moves queued results into `out`. Returns the bytes written, or -n if `out` needs n bytes.
+    pub fn take_results(&self, out: &mut [u8]) -> i64 {
+        self.completions.take_results(out)
+    }
+
+    /// Like `take_results`, for responses.
+    pub fn take_responses(&self, out: &mut [u8]) -> i64 {
+        self.completions.take_responses(out)
+    }
+
+    /// Runs the `ReadBatch`es (lists of point reads) in `frames` in order, on one read snapshot of
+    /// the group, until `out` is full. A batch that fails or cannot be served from memory gets an
+    /// empty frame in `out`, and its response arrives later through `take_responses`.
+    ///
+    /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
+    pub fn read(
+        &self,
+        group: u32,
+        frames: &[u8],
+        out: &mut [u8],
+    ) -> Result<ReadOutcome, EngineError> {
+        self.with_healthy_core(|core| {
+            core.applier
+                .expose_acknowledged_writes(group, &self.completions);
+            core.reads.read_frames(
+                group,
+                frames,
+                out,
+                &mut self.scratch.lock(),
+                &self.completions,
+            )
+        })
+    }
+
+    /// Requests one page of a scan. The page arrives as a response with `tag`.
+    pub fn scan(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.applier
+                .expose_acknowledged_writes(group, &self.completions);
+            core.read_queue.submit(
+                ReadRequest::Scan {
+                    group,
+                    request: request.to_vec(),
+                },
+                tag,
+                &self.completions,
+            );
+            Ok(())
+        })
+    }
+
+    /// Requests one page of the group's change log, the recent writes from which watches are
+    /// served. The page arrives as a response with `tag`.
+    pub fn read_changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
+        let request = request.to_vec();
+        self.submit_read(ReadRequest::Changes { group, request }, tag)
+    }
+
+    /// Searches for expired keys, without deleting them. A `CommandBatch` that would delete some of
+    /// them arrives as a response with `tag`.
+    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_read(ReadRequest::Expired { group }, tag)
+    }
+
+    /// Scans about `bytes` of the current keys and values, starting at `start_key`. The response
+    /// with `tag` holds the bytes seen, as a u32, and then the last key scanned.
+    pub fn measure_size(
+        &self,
+        group: u32,
+        tag: u32,
+        start_key: &[u8],
+        bytes: usize,
+    ) -> Result<(), EngineError> {
+        let start_key = start_key.to_vec();
+        self.submit_read(
+            ReadRequest::MeasureSize {
+                group,
+                start_key,
+                bytes,
+            },
+            tag,
+        )
+    }
+
+    fn submit_read(&self, request: ReadRequest, tag: u32) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.read_queue.submit(request, tag, &self.completions);
+            Ok(())
+        })
+    }
+
+    /// Returns the locks in the group's applied state. Each belongs to a two-phase commit across
+    /// shards, in which the group is a participant or the coordinator.
+    pub fn transaction_locks(&self, group: u32) -> Result<Vec<TxnLockInfo>, EngineError> {
+        self.with_core(|core| Ok(core.store.txn_locks(group)))
+    }
+
+    /// Returns a time before which no key of the group expires, or `None` if no key has a TTL. The
+    /// time is in log time, the replicated clock that log entries carry.
+    pub fn next_expiry(&self, group: u32) -> Result<Option<u64>, EngineError> {
+        self.with_core(|core| Ok(core.store.earliest_expiry(group)))
+    }
+
+    /// Adds the group's current state to the cross-shard snapshot `snapshot_id`, a point-in-time
+    /// view of several shards. Returns the transaction locks on its keys.
+    pub fn pin_cross_shard_snapshot(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+    ) -> Result<Vec<TxnLockInfo>, EngineError> {
+        self.with_healthy_core(|core| {
+            core.store
+                .pin_cross_shard_snapshot(snapshot_id, group)
+                .map_err(EngineError::from)
+        })
+    }
+
+    /// See `Store::pinned_write_set`.
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: u64,
+        coordinator: u32,
+        lock_id: &[u8],
+        chunk_index: usize,
+    ) -> Result<Vec<u8>, EngineError> {
+        self.with_healthy_core(|core| {
+            core.store
+                .pinned_write_set(snapshot_id, coordinator, lock_id, chunk_index)
+                .map_err(EngineError::from)
+        })
+    }
+
+    /// See `Store::resolve_pinned_lock`.
+    pub fn resolve_pinned_lock(
+        &self,
+        snapshot_id: u64,
+        group: u32,
+        chunk: &[u8],
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.store
+                .resolve_pinned_lock(snapshot_id, group, chunk)
+                .map_err(EngineError::from)
+        })
+    }
+
+    pub fn close_cross_shard_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.store.close_cross_shard_snapshot(snapshot_id);
+            Ok(())
+        })
+    }
+
+    /// Releases a read snapshot that a scan has kept open for its later pages.
+    pub fn close_scan_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.store.close_scan_snapshot(snapshot_id);
+            Ok(())
+        })
+    }
+
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
+    /// the value's length, or:
+    /// - -1 if the key does not exist;
+    /// - -2 if the read would need the disk, or acknowledged writes are not applied yet;
+    /// - -3 - n if `out` needs n bytes.
+    pub fn get_cached(&self, group: u32, key: &[u8], out: &mut [u8]) -> Result<i64, EngineError> {
+        self.with_healthy_core(|core| {
+            if !core
+                .applier
+                .expose_acknowledged_writes(group, &self.completions)
+            {
+                return Ok(-2);
+            }
+            let mut scratch = self.scratch.lock();
+            scratch.clear();
+            match core.store.get_cached(group, key, &mut scratch)? {
+                CachedRead::Absent => Ok(-1),
+                CachedRead::NotInMemory => Ok(-2),
+                CachedRead::Found if scratch.len() > out.len() => Ok(-3 - scratch.len() as i64),
+                CachedRead::Found => {
+                    out[..scratch.len()].copy_from_slice(&scratch);
+                    Ok(scratch.len() as i64)
+                }
+            }
+        })
+    }
+
+    /// Returns the index of the last executed entry. Its results have been queued, if they were
+    /// requested.
+    pub fn executed(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_core(|core| {
+            Ok(core
+                .groups
+                .get_or_create(group)
+                .executed
+                .load(Ordering::Acquire))
+        })
+    }
+
+    /// Returns the index of the last entry written to RocksDB.
+    pub fn applied(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_core(|core| {
+            Ok(core
+                .groups
+                .get_or_create(group)
+                .applied
+                .load(Ordering::Acquire))
+        })
+    }
+
+    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
+    pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_core(|core| {
+            Ok(core
+                .groups
+                .get_or_create(group)
+                .revision
+                .load(Ordering::Acquire))
+        })
+    }
+
+    /// Returns the cluster id in the group's applied state. All zeros if the cluster has no id yet.
+    pub fn cluster_id(&self, group: u32) -> Result<[u8; 16], EngineError> {
+        self.with_core(|core| Ok(core.store.applied(group).cluster_id))
+    }
+
+    /// Returns the group's key range and its approximate size on disk, or `None` if the group has
+    /// no state on this node.
+    pub fn key_range_and_size(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
+        self.with_core(|core| Ok(core.store.key_range_and_size(group)))
+    }
+
+    /// Returns the groups that shard splits have created since the previous call.
+    pub fn take_split_children(&self) -> Result<Vec<SplitChild>, EngineError> {
+        self.with_core(|core| Ok(core.split_children.take()))
+    }
+
+    /// Returns true if a split has created a group that `take_split_children` has not returned yet.
+    pub fn has_unreported_split_child(&self) -> Result<bool, EngineError> {
+        self.with_core(|core| Ok(core.split_children.has_unreported_child()))
+    }
+
+    /// Returns the tombstones, which mark removed replicas and are unrelated to RocksDB's deletion
+    /// markers. Each is a group and the highest replica id that was removed from this node. A
+    /// replica id identifies a member of one group. A node that rejoins the group gets a higher
+    /// one.
+    pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
+        self.with_core(|core| Ok(core.store.removed_replicas()))
+    }
+
+    /// Returns the last applied index that RocksDB is known to have flushed to disk, and that
+    /// therefore survives a crash.
+    pub fn flushed(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_core(|core| Ok(core.store.flushed_index(group)))
+    }
+
+    /// Returns the applied index and a hash of the group's state at that index, for comparing
+    /// replicas. Reads all of the group's data.
+    pub fn digest(&self, group: u32) -> Result<(u64, String), EngineError> {
+        self.with_healthy_core(|core| {
+            let (applied, digest) = core.store.digest(group)?;
+            Ok((applied.index, digest))
+        })
+    }
+
+    /// Fault injection; see `Store::alter_value`.
+    pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, EngineError> {
+        self.with_healthy_core(|core| {
+            let altered = core.store.alter_value(group, key);
+            altered.map_err(EngineError::from)
+        })
+    }
+
+    /// Starts a flush of the store in the background.
+    pub fn flush(&self) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.maintenance.request_flush();
+            Ok(())
+        })
+    }
+}
+
+/// The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
+/// method that takes a `tag`, a number chosen by the caller, is asynchronous: its response arrives
+/// later with that tag.
+///
+/// A snapshot is a file with the state of one Raft group. It is transferred in *parts*: its header,
+/// each chunk of RocksDB rows, and its trailer.
+impl EngineHandle {
+    /// Creates a snapshot of the applied state in the background. The empty response arrives when
+    /// the snapshot is durable, or immediately if the latest snapshot is up to date.
+    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
+    }
+
+    /// Writes the applied state to a snapshot file that is kept for the operator. The response is
+    /// the file's path within the data directory, and arrives when the file is durable.
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::Archive { group }, tag)
+    }
+
+    /// See `Store::start_digest`.
+    pub fn start_digest(&self, group: u32) -> Result<u64, EngineError> {
+        self.with_healthy_core(|core| Ok(core.store.start_digest(group)))
+    }
+
+    /// Performs one step of the group's digest on the snapshot thread. The response is the digest,
+    /// or is empty if more steps remain.
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        let digest = self.with_core(|core| Ok(core.store.started_digest(group)))?;
+        let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
+        self.submit_snapshot_request(SnapshotRequest::AdvanceDigest(digest), tag)
+    }
+
+    pub fn stop_digest(&self, group: u32) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.store.stop_digest(group);
+            Ok(())
+        })
+    }
+
+    /// Opens a stream of the group's data for a backup. The data comes from a *cross-shard
+    /// snapshot*, which is not a file but a point-in-time view of several shards. If
+    /// `cross_shard_snapshot_id` is 0, it comes from the group's current state. The response is the
+    /// stream's id as a u32.
+    pub fn open_stream(
+        &self,
+        group: u32,
+        cross_shard_snapshot_id: u64,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.submit_snapshot_request(
+            SnapshotRequest::OpenStream {
+                group,
+                cross_shard_snapshot_id,
+            },
+            tag,
+        )
+    }
+
+    /// Requests the stream's next bytes. An empty response marks the end of the stream.
+    pub fn read_stream(&self, stream_id: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream_id }, tag)
+    }
+
+    /// Closes the stream and releases the RocksDB view from which it reads.
+    pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.snapshots.close_stream(stream_id);
+            Ok(())
+        })
+    }
+
+    /// Returns the group's most recently completed snapshot.
+    pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
+        self.with_core(|core| {
+            let catalog = core.snapshots.catalog.lock();
+            Ok(catalog
+                .latest(group)
+                .map(|reader| SnapshotInfo::from_reader(reader)))
+        })
+    }
+
+    /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
+    /// Returns false if the snapshot no longer exists.
+    pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
+        self.with_core(|core| Ok(core.snapshots.catalog.lock().hold(id)))
+    }
+
+    pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.snapshots.update_catalog(|catalog| catalog.release(id));
+            Ok(())
+        })
+    }
+
+    /// Requests one part of a snapshot. The response holds its bytes as they are stored in the
+    /// file.
+    pub fn read_snapshot_part(
+        &self,
+        id: &SnapshotId,
+        part_number: u32,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            let estimated_bytes = average_part_bytes(&core.snapshots, id);
+            let request = ReadRequest::SnapshotPart {
+                id: *id,
+                part_number,
+                bytes: estimated_bytes,
+            };
+            core.read_queue.submit(request, tag, &self.completions);
+            Ok(())
+        })
+    }
+
+    /// Starts or resumes receiving the snapshot that the sender has described in `announcement`.
+    /// The response is the number of the next part to send, as a u32. It equals the part count once
+    /// the snapshot is complete.
+    pub fn receive_snapshot(
+        &self,
+        group: u32,
+        announcement: Announcement,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.submit_snapshot_request(
+            SnapshotRequest::BeginReceive {
+                group,
+                announcement,
+            },
+            tag,
+        )
+    }
+
+    /// Copies and queues one part of the snapshot that the group is receiving. Responds like
+    /// `receive_snapshot`.
+    pub fn receive_part(
+        &self,
+        group: u32,
+        part_number: u32,
+        bytes: &[u8],
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        if bytes.len() > PART_BYTES_MAX {
+            return Err(EngineError::bad_request(
+                "the snapshot part exceeds the maximum part size",
+            ));
+        }
+        let bytes = bytes.to_vec();
+        let request = SnapshotRequest::ReceivePart {
+            group,
+            part_number,
+            bytes,
+        };
+        self.submit_snapshot_request(request, tag)
+    }
+
+    /// Replaces the group's state and log with the received snapshot at `index` and `term`. `conf`,
+    /// if given, overrides the snapshot's Raft configuration: it is the configuration's log index
+    /// and its encoding. The empty response arrives when the install is durable; the caller must
+    /// not append or apply entries until then.
+    pub fn install_snapshot(
+        &self,
+        group: u32,
+        index: u64,
+        term: u64,
+        conf: Option<(u64, Vec<u8>)>,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        let request = SnapshotRequest::Install {
+            group,
+            index,
+            term,
+            conf,
+        };
+        self.submit_snapshot_request(request, tag)
+    }
+
+    /// Permanently removes this node's replica of the group. It leaves a *tombstone*, a durable
+    /// mark that keeps replicas with ids up to `replica_id` from being created again. A replica
+    /// that is added later has a higher id. The empty response arrives when the removal is durable;
+    /// the rows are deleted later. The caller must not use the group until the response arrives.
+    pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
+    }
+
+    fn submit_snapshot_request(
+        &self,
+        request: SnapshotRequest,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.snapshots.submit(request, tag, &self.completions);
+            Ok(())
+        })
+    }
+}
+
+/// Estimates the size of the response to `read_snapshot_part`, for reserving space in the response
+/// queue.
+fn average_part_bytes(snapshots: &SnapshotManager, id: &SnapshotId) -> usize {
+    snapshots.find(id).map_or(0, |reader| {
+        (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
+    })
+}

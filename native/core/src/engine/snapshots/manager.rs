@@ -1,0 +1,260 @@
+//! The requests to the snapshot thread, and the state that it shares with other threads.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::catalog::Catalog;
+use crate::engine::completions::{CompletionQueues, Response};
+use crate::engine::data_dir::DataDir;
+use crate::engine::error::{EngineError, ErrorCode};
+use crate::engine::health::Health;
+use crate::snapshot::{Announcement, CHUNK_TARGET_BYTES, Reader, SnapshotError, SnapshotId};
+use crate::store::IncrementalDigest;
+
+/// A request to the snapshot thread.
+pub(crate) enum SnapshotRequest {
+    /// Creates a snapshot of the applied state.
+    Create { group: u32 },
+    /// Writes the applied state to an archive. The response is its path within the data directory.
+    Archive { group: u32 },
+    /// Performs one step of a digest. The response is the digest, or empty if more steps remain.
+    AdvanceDigest(IncrementalDigest),
+    /// Opens a stream of the group's state for a backup. The state is read from the given
+    /// cross-shard snapshot (a point-in-time view of several shards), or is the current applied
+    /// state if `cross_shard_snapshot_id` is 0.
+    OpenStream {
+        group: u32,
+        cross_shard_snapshot_id: u64,
+    },
+    /// Reads the next bytes of a stream.
+    ReadStream { stream_id: u32 },
+    /// Starts or resumes receiving the snapshot that the sender has described in `announcement`.
+    BeginReceive {
+        group: u32,
+        announcement: Announcement,
+    },
+    /// Delivers one part (header, chunk or trailer) of the snapshot that is being received.
+    ReceivePart {
+        group: u32,
+        part_number: u32,
+        bytes: Vec<u8>,
+    },
+    /// Installs the received snapshot with this last `index` and `term`. `conf`, if given, is an
+    /// encoded Raft configuration with its log index, to use instead of the one in the snapshot.
+    Install {
+        group: u32,
+        index: u64,
+        term: u64,
+        conf: Option<(u64, Vec<u8>)>,
+    },
+    /// Permanently removes the group's replica. Records a tombstone, which keeps replicas with ids
+    /// up to `replica_id` from being created on this node again.
+    RemoveReplica { group: u32, replica_id: u64 },
+}
+
+/// Sends the response to one request. `completions` are the queues of the JavaScript thread that
+/// made the request, `tag` is the request's id, and `reserved_bytes` the space reserved for it in
+/// the response queue.
+pub(super) struct Responder {
+    pub(super) completions: Arc<CompletionQueues>,
+    tag: u32,
+    reserved_bytes: usize,
+}
+
+impl Responder {
+    pub(super) fn reject(self, error: EngineError) {
+        self.respond(Err::<&[u8], _>(error));
+    }
+
+    pub(super) fn respond(self, outcome: Result<impl AsRef<[u8]>, EngineError>) {
+        let response = match outcome {
+            Ok(bytes) => {
+                let mut response = Response::new(self.tag);
+                response.bytes.extend_from_slice(bytes.as_ref());
+                response
+            }
+            Err(error) => Response::from_error(self.tag, &error),
+        };
+        self.completions
+            .push_response(response, Some(self.reserved_bytes));
+    }
+}
+
+/// A short piece of work for the snapshot thread. Longer work is a `Task`, which a `Request` job
+/// may start and which the thread then advances in steps.
+pub(super) enum Job {
+    Request(SnapshotRequest, Responder),
+    CloseStream(u32),
+    /// Closes the backup streams whose JavaScript thread has detached from the engine.
+    CloseAbandonedStreams,
+    /// Deletes the files of the snapshots that were dropped from the catalog. If a deletion fails,
+    /// it is retried when the node next starts.
+    DeleteFiles,
+    /// Deletes this group's partly received snapshot, which is obsolete.
+    CancelReceive(u32),
+}
+
+/// The snapshot state that the snapshot thread shares with other threads.
+pub(crate) struct SnapshotManager {
+    dir: DataDir,
+    jobs: Mutex<VecDeque<Job>>,
+    wake: Condvar,
+    pub catalog: Mutex<Catalog>,
+    /// For each group that is receiving a snapshot: the snapshot's last log index, and the path of
+    /// its partial file.
+    pub(super) receiving: Mutex<BTreeMap<u32, (u64, PathBuf)>>,
+}
+
+impl SnapshotManager {
+    pub fn new(dir: DataDir, catalog: Catalog) -> Self {
+        Self {
+            dir,
+            catalog: Mutex::new(catalog),
+            jobs: Default::default(),
+            wake: Default::default(),
+            receiving: Default::default(),
+        }
+    }
+
+    fn push(&self, job: Job) {
+        self.jobs.lock().push_back(job);
+        self.wake.notify_all();
+    }
+
+    pub(super) fn take_job(&self) -> Option<Job> {
+        self.jobs.lock().pop_front()
+    }
+
+    pub(super) fn clear_jobs(&self) {
+        self.jobs.lock().clear();
+    }
+
+    /// Sleeps until a job arrives, the engine stops, or `timeout` has passed.
+    pub(super) fn wait_for_job(&self, timeout: Option<Duration>, health: &Health) {
+        let mut jobs = self.jobs.lock();
+        if jobs.is_empty() && !health.stopped() {
+            match timeout {
+                Some(timeout) => _ = self.wake.wait_for(&mut jobs, timeout),
+                None => self.wake.wait(&mut jobs),
+            }
+        }
+    }
+
+    /// Returns a complete snapshot.
+    pub fn find(&self, id: &SnapshotId) -> Option<Arc<Reader>> {
+        self.catalog.lock().find(id).cloned()
+    }
+
+    pub fn delete_dropped_files(&self) {
+        let paths = self.catalog.lock().take_pending_deletes();
+        for path in paths {
+            let _ = self.dir.fs().remove(&path);
+        }
+    }
+
+    /// Reads one part of a complete snapshot from disk and appends it to `out`. An unreadable
+    /// snapshot is dropped from the catalog.
+    pub fn read_part(
+        &self,
+        id: &SnapshotId,
+        part_number: u32,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EngineError> {
+        let reader = self.find(id);
+        let Some(reader) = reader else {
+            return Err(EngineError::new(
+                ErrorCode::SnapshotLost,
+                "the snapshot no longer exists",
+            ));
+        };
+        reader.read_part(part_number, out).map_err(|error| {
+            if is_unreadable(&error) {
+                self.update_catalog(|catalog| catalog.drop_damaged(id));
+            }
+            EngineError::from(error)
+        })
+    }
+
+    pub fn wake_thread(&self) {
+        // Locking keeps the notification from falling between the thread's check and its wait.
+        let _guard = self.jobs.lock();
+        self.wake.notify_all();
+    }
+
+    /// Updates the catalog, and schedules the deletion of the files that it drops.
+    pub fn update_catalog(&self, change: impl FnOnce(&mut Catalog)) {
+        change(&mut self.catalog.lock());
+        self.push(Job::DeleteFiles);
+    }
+
+    /// Deletes the unused snapshots that are older than the start of their group's log. `compacted`
+    /// returns the last index that was discarded from a group's log.
+    pub fn drop_compacted(&self, compacted: &dyn Fn(u32) -> u64) {
+        if self.catalog.lock().drop_compacted(compacted) {
+            self.push(Job::DeleteFiles);
+        }
+    }
+
+    /// Deletes the snapshots that have long been unused and that the store has caught up with.
+    /// `flushed` returns a group's applied index that is durable in RocksDB.
+    pub fn drop_idle(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
+        if self.catalog.lock().drop_idle(now_ms, flushed) {
+            self.push(Job::DeleteFiles);
+        }
+    }
+
+    /// Schedules closing a stream, which releases its RocksDB snapshot.
+    pub fn close_stream(&self, stream_id: u32) {
+        self.push(Job::CloseStream(stream_id));
+    }
+
+    /// Schedules `Job::CloseAbandonedStreams`.
+    pub fn close_abandoned_streams(&self) {
+        self.push(Job::CloseAbandonedStreams);
+    }
+
+    /// Cancels the receipt of each snapshot whose index is at most `applied(group)`, its group's
+    /// applied index.
+    pub fn cancel_obsolete_receives(&self, applied: &dyn Fn(u32) -> u64) {
+        for (group, (index, _)) in &*self.receiving.lock() {
+            if *index <= applied(*group) {
+                self.push(Job::CancelReceive(*group));
+            }
+        }
+    }
+
+    /// Queues a request. Its response is pushed to `completions` with the request id `tag`. If too
+    /// many requests are pending, the response is ERAFT_OVERLOADED.
+    pub fn submit(&self, request: SnapshotRequest, tag: u32, completions: &Arc<CompletionQueues>) {
+        let reserved_bytes = match &request {
+            SnapshotRequest::ReceivePart { bytes, .. } => bytes.len(),
+            SnapshotRequest::ReadStream { .. } => CHUNK_TARGET_BYTES,
+            _ => 0,
+        };
+        match completions.reserve_response(reserved_bytes) {
+            Ok(()) => {
+                let responder = Responder {
+                    completions: completions.clone(),
+                    tag,
+                    reserved_bytes,
+                };
+                self.push(Job::Request(request, responder));
+            }
+            Err(error) => completions
+                .push_response(Response::from_error(tag, &error), /* reserved */ None),
+        }
+    }
+}
+
+/// Returns true if the error makes the snapshot useless, so that a new one must be created or
+/// received.
+pub(super) fn is_unreadable(error: &SnapshotError) -> bool {
+    matches!(
+        error,
+        SnapshotError::Damaged { .. } | SnapshotError::Io { .. }
+    )
+}
