@@ -5,7 +5,7 @@
 //! are first *executed* in memory. Their effects form an *apply batch*, which is then *written* to
 //! RocksDB.
 //!
-//! - `store`: the entry point, which opens the database and executes, writes, reads and flushes.
+//! - `store`: the public interface. It owns the components below, none of which refers to it.
 //! - `apply`: executes records, and writes apply batches.
 //! - `read`: point reads and range scans.
 //! - `txn`: cross-shard transactions.
@@ -42,6 +42,7 @@ mod txn;
 mod watch;
 
 pub use apply::cost::CallLimits;
+pub use apply::executor::ApplyMode;
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::MemoryDisk;
 pub use db::options::{Compression, StoreLimits, StoreOptions};
@@ -50,15 +51,16 @@ pub use error::StoreError;
 pub use expiry::clock::RealTime;
 pub use read::point::{CachedRead, ReadTier};
 pub use read::read_snapshot::ReadSnapshot;
-pub use shard::descriptor::KeyRange;
 pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
+pub use shard::key_range::KeyRange;
 pub use shard::log_base::LogBase;
 pub use shard::merge::Deadlines;
+pub use shard::position::AppliedPosition;
 pub use shard::replace::StagedState;
 pub use shard::split::SplitChild;
-pub use store::{AppliedPosition, ApplyMode, Store};
-pub use txn::TxnLockInfo;
+pub use store::Store;
+pub use txn::lock_table::TxnLockInfo;
 
 /// The private decoders that `native/fuzz` tests.
 #[doc(hidden)]
@@ -66,8 +68,9 @@ pub mod internals {
     pub use super::apply::staged_sessions::decode_stored_results;
     pub use super::db::database::{FORMAT_VERSION, decode_identity_row};
     pub use super::db::keys::{
-        KEYSPACE_ID_BYTES, StoredValue, parse_log_base_key, parse_state_key, parse_tombstone_key,
+        KEYSPACE_ID_BYTES, parse_log_base_key, parse_state_key, parse_tombstone_key,
     };
+    pub use super::db::value::StoredValue;
     pub use super::shard::group_state::{GroupState, Tombstone};
     pub use super::watch::change_log::{ChangeLogHead, parse_page};
 }

@@ -18,41 +18,42 @@ use crate::command::{BatchView, Split};
 use crate::store::AppliedPosition;
 use crate::store::db::keys::group_prefix;
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::txn::TxnLocks;
+use crate::store::txn::lock_table::TxnLocks;
 use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 
 #[derive(Default)]
 pub(in crate::store) struct ApplyBatch {
     /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
     /// precedence over RocksDB.
-    pub(in crate::store) overlay: Overlay,
+    pub overlay: Overlay,
     /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
     /// stores its due time in its `revision` field.
-    pub(in crate::store) timers: Overlay,
+    pub timers: Overlay,
     /// Writes to the row that holds the cluster's user accounts.
-    pub(in crate::store) users: Overlay,
+    pub users: Overlay,
     /// All locks of cross-shard transactions in this group, not only those that this apply batch
     /// changed.
-    pub(in crate::store) txn_locks: Arc<TxnLocks>,
+    pub txn_locks: Arc<TxnLocks>,
     /// The recent changes from which watches are served.
-    pub(in crate::store) change_log: ChangeLog,
+    pub change_log: ChangeLog,
     /// Changes to the client sessions, which deduplicate retried commands.
-    pub(in crate::store) staged_sessions: StagedSessions,
+    pub staged_sessions: StagedSessions,
     /// Key ranges that are known to be empty, which deleteRange need not scan.
-    pub(in crate::store) empty_ranges: EmptyRanges,
+    pub empty_ranges: EmptyRanges,
     /// The index, term, time and revision of the last executed record, which may belong to an
     /// earlier apply batch.
-    pub(in crate::store) applied: AppliedPosition,
+    pub applied: AppliedPosition,
     /// The shard split that the last record requested. If set, the apply batch must be written
     /// before another record is executed.
-    pub(in crate::store) split: Option<Split>,
+    pub split: Option<Split>,
     /// The size of the results that client sessions store in order to answer retries.
     session_result_bytes: usize,
 }
 
 /// The state at the start of a `Store::execute` call.
 pub(in crate::store) struct Savepoint {
-    data_and_timers: [overlay::Savepoint; 2],
+    data: overlay::Savepoint,
+    timers: overlay::Savepoint,
     users: overlay::Savepoint,
     txn_locks: Arc<TxnLocks>,
     change_log: ChangeLogHead,
@@ -62,36 +63,29 @@ pub(in crate::store) struct Savepoint {
 
 impl ApplyBatch {
     /// Creates an empty apply batch that follows `applied`. `session_table` holds the sessions as
-    /// of the previous apply batch. `overlay` must be empty; its memory is reused.
-    pub(in crate::store) fn new(
+    /// of the previous apply batch.
+    pub fn new(
         applied: AppliedPosition,
         session_table: &SessionTable,
-        overlay: Overlay,
-        empty_ranges: EmptyRanges,
         change_log: ChangeLog,
         txn_locks: Arc<TxnLocks>,
     ) -> ApplyBatch {
         ApplyBatch {
-            overlay,
-            timers: Overlay::default(),
-            users: Overlay::default(),
             txn_locks,
             change_log,
             staged_sessions: StagedSessions::new(session_table),
-            empty_ranges,
             applied,
-            split: None,
-            session_result_bytes: 0,
+            ..ApplyBatch::default()
         }
     }
 
     /// Returns the number of sessions after the last executed record.
-    pub(in crate::store) fn session_count(&self) -> usize {
+    pub fn session_count(&self) -> usize {
         self.staged_sessions.live_count()
     }
 
     /// Returns the approximate memory use.
-    pub(in crate::store) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.overlay.memory_bytes()
             + self.timers.memory_bytes()
             + self.users.memory_bytes()
@@ -101,7 +95,7 @@ impl ApplyBatch {
 
     /// Saves the results of a client's batch of commands in its session, to answer a retry.
     /// `StagedSessions::admit` must have accepted the batch.
-    pub(in crate::store) fn record_session_results(
+    pub fn record_session_results(
         &mut self,
         client_batch: &BatchView<'_>,
         first_revision: u64,
@@ -116,26 +110,14 @@ impl ApplyBatch {
         }
     }
 
-    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
-    pub(in crate::store) fn data_and_timers_savepoint(&self) -> [overlay::Savepoint; 2] {
-        [self.overlay.savepoint(), self.timers.savepoint()]
-    }
-
-    pub(in crate::store) fn undo_data_and_timers(
-        &mut self,
-        [data, timers]: [overlay::Savepoint; 2],
-    ) {
-        self.overlay.undo(data);
-        self.timers.undo(timers);
-    }
-
     /// Starts a `Store::execute` call, which executes several records and is undone if it fails.
     /// Returns the savepoint for `undo`.
-    pub(in crate::store) fn begin(&mut self) -> Savepoint {
+    pub fn begin(&mut self) -> Savepoint {
         self.staged_sessions.begin();
         self.empty_ranges.begin();
         Savepoint {
-            data_and_timers: self.data_and_timers_savepoint(),
+            data: self.overlay.savepoint(),
+            timers: self.timers.savepoint(),
             users: self.users.savepoint(),
             txn_locks: self.txn_locks.clone(),
             change_log: self.change_log.head(),
@@ -145,10 +127,11 @@ impl ApplyBatch {
     }
 
     /// Reverts all changes since `begin`.
-    pub(in crate::store) fn undo(&mut self, savepoint: Savepoint) {
+    pub fn undo(&mut self, savepoint: Savepoint) {
         self.staged_sessions.undo();
         self.empty_ranges.undo();
-        self.undo_data_and_timers(savepoint.data_and_timers);
+        self.overlay.undo(savepoint.data);
+        self.timers.undo(savepoint.timers);
         self.users.undo(savepoint.users);
         self.txn_locks = savepoint.txn_locks;
         self.change_log.undo(savepoint.change_log);
@@ -163,7 +146,7 @@ impl ApplyBatch {
     /// Merges the staged sessions into `session_table`. Adds them, the users and the change log to
     /// `write_batch`, under the RocksDB key prefix `group_keyspace`. The caller adds all other
     /// rows.
-    pub(in crate::store) fn close(
+    pub fn close(
         mut self,
         session_table: &mut SessionTable,
         group_keyspace: u32,
@@ -177,14 +160,11 @@ impl ApplyBatch {
         write_batch.add_overlay(&group_prefix(group_keyspace), &self.users);
         self.change_log
             .add_to_write_batch(group_keyspace, write_batch);
-        let next = ApplyBatch::new(
-            self.applied,
-            session_table,
-            spare_overlay,
-            self.empty_ranges,
-            self.change_log,
-            self.txn_locks,
-        );
+        let next = ApplyBatch {
+            overlay: spare_overlay,
+            empty_ranges: self.empty_ranges,
+            ..ApplyBatch::new(self.applied, session_table, self.change_log, self.txn_locks)
+        };
         (next, self.overlay)
     }
 }

@@ -10,8 +10,6 @@ use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 use super::apply_batch::ApplyBatch;
-use super::empty_ranges::EmptyRanges;
-use super::overlay::Overlay;
 use super::sessions::SessionTable;
 use crate::store::db::database::Database;
 use crate::store::expiry::expiry_index::ExpiryIndex;
@@ -23,17 +21,17 @@ use crate::store::{AppliedPosition, StoreError};
 pub(in crate::store) struct ApplyState {
     /// The group's key range and the location of its rows in RocksDB. This field and `sessions` do
     /// not include the changes of `apply_batch`.
-    pub(in crate::store) descriptor: Arc<RangeDescriptor>,
-    pub(in crate::store) sessions: SessionTable,
-    pub(in crate::store) apply_batch: ApplyBatch,
+    pub descriptor: Arc<RangeDescriptor>,
+    pub sessions: SessionTable,
+    pub apply_batch: ApplyBatch,
     /// The index of the last record in a closed apply batch.
-    pub(in crate::store) closed_index: u64,
+    pub closed_index: u64,
 }
 
 impl ApplyState {
     /// Creates the state of a new group, which has no sessions yet. `change_log` records its
     /// changes for watches.
-    pub(in crate::store) fn new(
+    pub fn new(
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
         change_log: ChangeLog,
@@ -42,7 +40,7 @@ impl ApplyState {
     }
 
     /// Loads the state of a group from RocksDB, and creates its index of when keys expire.
-    pub(in crate::store) fn load(
+    pub fn load(
         database: &Database,
         descriptor: Arc<RangeDescriptor>,
         applied: AppliedPosition,
@@ -66,17 +64,9 @@ impl ApplyState {
         change_log: ChangeLog,
         sessions: SessionTable,
     ) -> ApplyState {
+        let txn_locks = descriptor.txn_locks.clone();
         ApplyState {
-            apply_batch: ApplyBatch::new(
-                applied,
-                &sessions,
-                // The batch starts with no buffered writes, and no ranges known to be empty.
-                Overlay::default(),
-                EmptyRanges::default(),
-                change_log,
-                // The keys that cross-shard transactions have locked.
-                descriptor.txn_locks.clone(),
-            ),
+            apply_batch: ApplyBatch::new(applied, &sessions, change_log, txn_locks),
             descriptor,
             closed_index: applied.index,
             sessions,
@@ -99,26 +89,26 @@ pub(in crate::store) struct ApplyStates {
 pub(in crate::store) struct SharedGroupState {
     state: Mutex<ApplyState>,
     /// Tracks when keys expire. This lock is held only briefly, and acquired after all other locks.
-    pub(in crate::store) expiry_index: Mutex<ExpiryIndex>,
+    pub expiry_index: Mutex<ExpiryIndex>,
     /// Serializes searches for expired keys, because a search takes the key ranges that are due out
     /// of `expiry_index` while it scans them, and a concurrent search would miss those.
-    pub(in crate::store) expiry_search_lock: Mutex<()>,
+    pub expiry_search_lock: Mutex<()>,
     /// The size of the group's open apply batch, as last passed to `set_open_bytes`.
     open_bytes: AtomicUsize,
 }
 
 impl SharedGroupState {
-    pub(in crate::store) fn lock(&self) -> MutexGuard<'_, ApplyState> {
+    pub fn lock(&self) -> MutexGuard<'_, ApplyState> {
         self.state.lock()
     }
 }
 
 impl ApplyStates {
-    pub(in crate::store) fn find(&self, group: u32) -> Option<Arc<SharedGroupState>> {
+    pub fn find(&self, group: u32) -> Option<Arc<SharedGroupState>> {
         self.groups.lock().get(&group).cloned()
     }
 
-    pub(in crate::store) fn find_or_create(
+    pub fn find_or_create(
         &self,
         group: u32,
         create: impl FnOnce() -> ApplyState,
@@ -130,11 +120,7 @@ impl ApplyStates {
         shared.clone()
     }
 
-    pub(in crate::store) fn insert(
-        &self,
-        group: u32,
-        (state, expiry_index): (ApplyState, ExpiryIndex),
-    ) {
+    pub fn insert(&self, group: u32, (state, expiry_index): (ApplyState, ExpiryIndex)) {
         let replaced = self
             .groups
             .lock()
@@ -142,7 +128,7 @@ impl ApplyStates {
         self.subtract_open_bytes(replaced);
     }
 
-    pub(in crate::store) fn remove(&self, group: u32) {
+    pub fn remove(&self, group: u32) {
         let removed = self.groups.lock().remove(&group);
         self.subtract_open_bytes(removed);
     }
@@ -154,27 +140,27 @@ impl ApplyStates {
     }
 
     /// Records the current size of a group's open apply batch.
-    pub(in crate::store) fn set_open_bytes(&self, shared: &SharedGroupState, bytes: usize) {
+    pub fn set_open_bytes(&self, shared: &SharedGroupState, bytes: usize) {
         let old_bytes = shared.open_bytes.swap(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
     /// Returns the size of the group's open apply batch.
-    pub(in crate::store) fn open_bytes(&self, group: u32) -> usize {
+    pub fn open_bytes(&self, group: u32) -> usize {
         let shared = self.find(group);
         shared.map_or(0, |shared| shared.open_bytes.load(Ordering::Relaxed))
     }
 
     /// Returns the total size of the open apply batches of all groups except `excluded`.
-    pub(in crate::store) fn open_bytes_excluding(&self, excluded: &[u32]) -> usize {
+    pub fn open_bytes_excluding(&self, excluded: &[u32]) -> usize {
         let total = self.open_bytes.load(Ordering::Relaxed);
         let excluded_bytes = excluded.iter().map(|group| self.open_bytes(*group));
         total.saturating_sub(excluded_bytes.sum())
     }
 
     /// Returns the group with the largest open apply batch, ignoring `excluded`.
-    pub(in crate::store) fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
+    pub fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
         let groups = self.groups.lock();
         let groups = groups.iter().filter(|(group, _)| !excluded.contains(group));
         let largest = groups.max_by_key(|(_, shared)| shared.open_bytes.load(Ordering::Relaxed));
@@ -183,7 +169,7 @@ impl ApplyStates {
 
     /// Returns the number of sessions in all groups. Does not wait for a group that is locked, and
     /// returns `None` instead.
-    pub(in crate::store) fn session_count(&self) -> Option<usize> {
+    pub fn session_count(&self) -> Option<usize> {
         let all_shared: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = all_shared.iter().map(|shared| shared.state.try_lock());
         counts

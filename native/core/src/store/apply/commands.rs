@@ -1,24 +1,47 @@
-//! Dispatches each command of a client batch, and implements the basic operations: put, delete,
-//! append and increment. Each command has its own *revision*, a number that counts the shard's
-//! commands.
+//! Dispatches each command of a client batch, and runs the commands that contain others. Each
+//! command has its own *revision*, a number that counts the shard's commands.
 //!
-//! `self.apply_batch` collects the changes for the next write to RocksDB. Commands write to its
+//! The apply batch collects the changes for the next write to RocksDB. Commands write to its
 //! *overlay*, an in-memory layer over RocksDB. Commands that read are charged to the *cost budget*,
 //! a deterministic limit on the work of one record (Raft log entry; see `cost.rs`), and are
 //! rejected once it is used up.
 
-use super::executor::Executor;
-use super::lookup::CurrentValue;
-use super::results::{NOT_A_NUMBER, OVER_LIMIT, Outcome};
-use crate::command::limits::VALUE_BYTES_MAX;
-use crate::command::{BatchView, Command, Commands, NUMBER_MAX, flag, kind, parse_number};
-use crate::store::StoreError;
-use crate::store::db::keys::{NEVER, StoredValue};
+use std::sync::Arc;
 
-impl Executor<'_> {
+use super::delete_range::RangeScanner;
+use super::locks::execute_lock;
+use super::operations::{append, increment, journal};
+use super::overlay::Overlay;
+use super::redis::RedisExecutor;
+use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
+use super::staged_data::StagedData;
+use super::users::replace_users;
+use crate::command::{BatchView, Command, Commands, flag, kind};
+use crate::store::StoreError;
+use crate::store::expiry::ttl::{expire, touch};
+use crate::store::txn::cross_shard::{KeyOwnership, route_writes};
+use crate::store::txn::lock_table::TxnLocks;
+use crate::store::txn::{coordinator, participant};
+use crate::store::watch::change_capture::ChangeCapture;
+
+/// Passes each command of one client batch the parts of the apply batch that it uses.
+pub(super) struct CommandDispatcher<'a> {
+    pub data: StagedData<'a>,
+    pub ranges: RangeScanner<'a>,
+    pub changes: ChangeCapture<'a>,
+    pub txn_locks: &'a mut Arc<TxnLocks>,
+    pub users: &'a mut Overlay,
+    pub results: &'a mut ResultBuilder,
+    pub group: u32,
+    pub group_keyspace: u32,
+    pub term: u64,
+    pub unix_time: u64,
+}
+
+impl CommandDispatcher<'_> {
     /// Executes the commands of a client batch. If `wants_results` is set, their results are
-    /// collected in `self.result_builder`.
-    pub(in crate::store) fn execute_commands(
+    /// collected in `self.results`.
+    pub fn execute(
         &mut self,
         batch: &BatchView<'_>,
         first_revision: u64,
@@ -27,7 +50,7 @@ impl Executor<'_> {
         // The result of a plain put or delete is just its revision, which the client can compute.
         // A batch of only such commands has *implied* results, and none are collected.
         let results_max = batch.header_count(); // one header per command and sub-command
-        self.result_builder.begin_batch(
+        self.results.begin_batch(
             wants_results && !batch.has_implied_results,
             // A session stores the results, to answer a retry of the batch.
             /* has_session */
@@ -37,47 +60,67 @@ impl Executor<'_> {
         let mut commands = batch.commands();
         let mut revision = first_revision;
         while let Some(command) = commands.next() {
-            self.budget.begin_command();
-            let first_write_index = self.apply_batch.overlay.writes().len();
+            self.data.budget.begin_command();
+            let first_write_index = self.data.overlay.writes().len();
             // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
-                false => self.execute_command(&command, &mut commands, revision)?,
+                false => self.execute_command(&command, &mut commands, revision, None)?,
             }
             // Copy the command's writes to the change log, from which watches are served.
-            self.capture_writes(first_write_index)?;
+            self.changes
+                .capture_writes(self.data.overlay, first_write_index)?;
             revision += 1;
         }
         Ok(())
     }
 
     /// Executes one command. A transaction or Redis command consumes its sub-commands from
-    /// `sub_commands`.
+    /// `sub_commands`. `KeyOwnership` describes `first_imported_write`.
     #[inline]
-    pub(in crate::store) fn execute_command(
+    fn execute_command(
         &mut self,
         command: &Command<'_>,
         sub_commands: &mut Commands<'_>,
         revision: u64,
+        first_imported_write: Option<usize>,
     ) -> Result<(), StoreError> {
+        let (data, changes) = (&mut self.data, &mut self.changes);
         match command.kind {
             // Starts a watch. The shard retains its changes in the change log for the next few
             // minutes, and the result is the position from which to watch.
-            kind::RETAIN_CHANGES => self.push_watch_start_result(),
+            kind::RETAIN_CHANGES => changes.push_watch_start_result(self.results),
             // A client's distributed lock: lock, renew and unlock.
-            kind::LOCK..=kind::UNLOCK => self.execute_lock(command, revision)?,
+            kind::LOCK..=kind::UNLOCK => {
+                execute_lock(data, changes, self.results, command, revision)?
+            }
             // The steps of a cross-shard transaction: prepare, import, decide, resolve and forget.
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
             // Conditions and operations that take effect atomically, as in an etcd transaction.
             kind::TRANSACT => self.transact(command, sub_commands, revision)?,
-            kind::REDIS => self.execute_redis(command, sub_commands, revision)?,
-            kind::DELETE_RANGE => self.delete_range(command, revision)?,
+            kind::REDIS => RedisExecutor {
+                data,
+                ranges: &self.ranges,
+                ownership: KeyOwnership {
+                    txn_locks: self.txn_locks,
+                    term: self.term,
+                    first_imported_write,
+                },
+                changes,
+                results: self.results,
+                unix_time: self.unix_time,
+            }
+            .execute(command, sub_commands, revision)?,
+            kind::DELETE_RANGE => {
+                let outcome = self.ranges.delete_range(data, command, revision)?;
+                self.results.push_outcome(outcome);
+            }
             _ if command.flags & flag::PREVIOUS != 0 => {
                 self.write_returning_previous(command, revision)?
             }
             _ => {
                 let outcome = self.execute_operation(command, revision)?;
-                self.result_builder.push_outcome(outcome);
+                self.results.push_outcome(outcome);
             }
         }
         Ok(())
@@ -91,114 +134,191 @@ impl Executor<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.push_outcome(rejection);
+        if let Some(rejection) = self.data.budget.rejection() {
+            self.results.push_outcome(rejection);
             return Ok(());
         }
-        let current = self.read_and_charge(command.key)?;
-        self.result_builder
-            .push_entry(current.entry(&self.apply_batch.overlay));
+        let current = self.data.read_and_charge(command.key)?;
+        self.results.push_entry(current.entry(self.data.overlay));
         self.execute_operation(command, revision)?;
         Ok(())
     }
 
     /// Executes a write to a single key, either standalone or inside a transaction.
     #[inline]
-    pub(in crate::store) fn execute_operation(
+    fn execute_operation(
         &mut self,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
-        let overlay = &mut self.apply_batch.overlay;
+        let (data, key) = (&mut self.data, command.key);
         match command.kind {
             kind::PUT => {
-                overlay.put(command.key, revision, command.value);
-                self.set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms()));
+                data.overlay.put(key, revision, command.value);
+                data.set_expiry_of_last_write(key, data.expiry_time(command.ttl_ms()));
             }
             // Changes only the key's TTL.
-            kind::TOUCH => return self.touch(command.key, self.expiry_time(command.ttl_ms())),
+            kind::TOUCH => return touch(data, key, data.expiry_time(command.ttl_ms())),
             // Deletes the key if its TTL has run out.
-            kind::EXPIRE => return self.expire(command.key, revision),
-            kind::DELETE => overlay.delete(command.key, revision),
-            kind::APPEND => return self.append(command, revision),
-            kind::INCREMENT => return self.increment(command, revision),
+            kind::EXPIRE => return expire(data, &mut self.changes, self.txn_locks, key, revision),
+            kind::DELETE => data.overlay.delete(key, revision),
+            kind::APPEND => return append(data, command, revision),
+            kind::INCREMENT => return increment(data, command, revision),
             // Replaces the cluster's user accounts.
-            kind::USERS => return self.replace_users(command, revision),
-            // Stores the value under the next of a series of numbered keys (see `journal.rs`).
-            kind::JOURNAL => return self.journal(command, revision),
+            kind::USERS => {
+                return replace_users(data, self.users, self.group_keyspace, command, revision);
+            }
+            // Stores the value under the next of a series of numbered keys.
+            kind::JOURNAL => return journal(data, command, revision),
             kind => unreachable!("parse_batch rejects operations of kind {kind}"),
         }
         Ok(Outcome::DONE)
     }
 
-    /// Appends to a value. An absent key counts as an empty value.
-    fn append(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
-        if let Some(rejection) = self.budget.rejection() {
-            return Ok(rejection);
+    /// Executes a list of conditions followed by a list of operations, like an etcd `Txn` without
+    /// an else branch. It takes effect only if all conditions hold and all operations succeed.
+    ///
+    /// The transaction consumes its conditions and operations from `sub_commands`. Its writes get
+    /// `revision`. If an operation fails, the `number` of the result is that operation's index.
+    fn transact(
+        &mut self,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        // Reserve the transaction's result, which `finish_transaction` fills in.
+        let result_offset = self.results.begin_transaction();
+        // A failed transaction undoes its writes to keys and to their expiry timers. They are still
+        // in memory.
+        let savepoint = self.data.savepoint();
+        let returned_value_bytes = self.results.data().len();
+        let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
+        let mut outcome = Outcome::DONE;
+        for sub_command in sub_commands
+            .by_ref()
+            .take(command.sub_command_count as usize)
+        {
+            if sub_command.is_condition() {
+                // Stop checking conditions once the cost budget, the limit on a log entry's work,
+                // is used up.
+                if let Some(rejection) = self.data.budget.rejection() {
+                    outcome = rejection;
+                }
+                if outcome.status == OK {
+                    failed_condition_count +=
+                        u16::from(!self.condition_holds(&sub_command, condition_count)?);
+                    condition_count += 1;
+                }
+            } else if failed_condition_count == 0 && outcome.status == OK {
+                outcome = self.execute_operation(&sub_command, revision)?;
+                // The operation's index, in case it failed.
+                outcome.number = operation_count;
+                operation_count += 1;
+            }
         }
-        // `current` only locates the value, which may be in the overlay or in RocksDB.
-        let current = self.current(command.key)?;
-        // `entry` returns the key's revision and value, or `None` if it is absent.
-        let length = current
-            .entry(&self.apply_batch.overlay)
-            .map_or(0, |(_, value)| value.len())
-            + command.value.len();
-        // The first append in a record copies the whole value. Later ones extend that copy in
-        // place.
-        let copied_bytes = if self.is_appended_by_this_record(&current) {
-            command.value.len()
+        if failed_condition_count > 0 && outcome.status == OK {
+            outcome = Outcome::rejected(CONDITION_FAILED);
+        } else if failed_condition_count > 0 {
+            // The cost budget ran out before all conditions were checked, so the list of failed
+            // ones is incomplete. Report only the budget's rejection.
+            self.results
+                .discard_conditions(result_offset, returned_value_bytes);
+            failed_condition_count = 0;
+        }
+        if outcome.status == OK {
+            // Clears the operation index in `outcome.number`.
+            outcome = Outcome::DONE;
         } else {
-            length
-        };
-        self.budget.charge(copied_bytes);
-        if length > VALUE_BYTES_MAX {
-            return Ok(Outcome::rejected(OVER_LIMIT));
+            self.data.undo(savepoint);
         }
-        let overlay = &mut self.apply_batch.overlay;
-        let expires_at = current.expires_at(overlay);
-        let (key, suffix) = (command.key, command.value);
-        match &current {
-            CurrentValue::Absent => overlay.put(key, revision, suffix),
-            CurrentValue::InOverlay(position) => {
-                overlay.append_to_write(key, revision, *position, suffix)
-            }
-            CurrentValue::InDatabase(stored) => {
-                overlay.append_to_stored(key, revision, StoredValue::parse(stored)?.bytes, suffix)
-            }
-        }
-        // The key keeps its TTL.
-        overlay.last_write().expires_at = expires_at;
-        Ok(Outcome::number(length as i64))
+        self.results
+            .finish_transaction(result_offset, failed_condition_count, outcome);
+        Ok(())
     }
 
-    /// Adds to an integer that is stored as decimal ASCII, as in Redis. An absent key counts as 0.
-    /// The command's TTL applies only if the key has none yet.
-    fn increment(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
-        if let Some(rejection) = self.budget.rejection() {
-            return Ok(rejection);
-        }
-        let current = self.read_and_charge(command.key)?;
-        let Some(old) = current
-            .entry(&self.apply_batch.overlay)
-            .map_or(Some(0), |(_, value)| parse_number(value))
-        else {
-            return Ok(Outcome::rejected(NOT_A_NUMBER));
-        };
-        match old.checked_add(command.number) {
-            Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
-                let text = sum.to_string();
-                let overlay = &mut self.apply_batch.overlay;
-                let expires_at = current.expires_at(overlay);
-                overlay.put(command.key, revision, text.as_bytes());
-                // A new TTL must also schedule the key's expiry. An existing one is just copied.
-                match expires_at {
-                    NEVER => self
-                        .set_expiry_of_last_write(command.key, self.expiry_time(command.ttl_ms())),
-                    _ => overlay.last_write().expires_at = expires_at,
-                }
-                Ok(Outcome::number(sum))
+    /// Checks one condition. If it fails, adds a result with the key's current revision and value.
+    fn condition_holds(
+        &mut self,
+        condition: &Command<'_>,
+        condition_index: u16,
+    ) -> Result<bool, StoreError> {
+        // Reads the key, and charges the size of its value to the cost budget.
+        let current = self.data.read_and_charge(condition.key)?;
+        // `current` locates the value, in RocksDB or in the overlay of unwritten changes. `entry`
+        // is its revision and bytes, or `None` if the key is absent.
+        let entry = current.entry(self.data.overlay);
+        let condition_holds = match condition.kind {
+            // As in etcd, an absent key has revision 0.
+            kind::REVISION_IS => {
+                entry.map_or(0, |(revision, _)| revision) == condition.number as u64
             }
-            _ => Ok(Outcome::rejected(OVER_LIMIT)),
+            kind::VALUE_IS => entry.is_some_and(|(_, value)| value == condition.value),
+            kind::EXISTS => entry.is_some(),
+            kind::ABSENT => entry.is_none(),
+            kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
+        };
+        if !condition_holds {
+            self.results.push_failed_condition(condition_index, entry);
         }
+        Ok(condition_holds)
+    }
+
+    /// Executes one cross-shard command, and consumes its sub-commands from `sub_commands`. These
+    /// are the parts of a compound command, such as a transaction's conditions and writes.
+    fn execute_cross_shard(
+        &mut self,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let savepoint = self.data.savepoint();
+        let first_imported_write = Some(self.data.overlay.writes().len());
+        let ownership = KeyOwnership {
+            txn_locks: self.txn_locks,
+            term: self.term,
+            first_imported_write,
+        };
+        let rejection = ownership.stage_read_set(&mut self.data, command, sub_commands);
+        let first_write = self.data.overlay.writes().len();
+        match rejection {
+            None => self.execute_command(command, sub_commands, revision, first_imported_write)?,
+            Some(rejected) => {
+                // Skip the sub-commands.
+                sub_commands
+                    .take(command.sub_command_count.into())
+                    .for_each(drop);
+                self.results.push_outcome(rejected);
+            }
+        }
+        let (data, term) = (&mut self.data, self.term);
+        route_writes(data, self.txn_locks, term, savepoint, first_write);
+        self.data.budget.check_call_limit()
+    }
+
+    /// Executes a prepare, import, decide, resolve or forget command. `revision` is this command's
+    /// revision, a number that grows with each command of the group.
+    fn execute_txn_step(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
+        self.data.budget.check_call_limit()?;
+        let is_budget_used_up = self.data.budget.rejection().is_some();
+        let (data, locks) = (&mut self.data, &mut *self.txn_locks);
+        let result = match command.kind {
+            // Take no new locks once the log entry has used up its budget. The other steps still
+            // run, because they lead to the release of existing locks.
+            kind::PREPARE if is_budget_used_up => None,
+            kind::PREPARE => participant::prepare(data, locks, self.group, command, revision)?,
+            kind::IMPORT => coordinator::import(locks, self.group, self.term, command, revision),
+            kind::DECIDE => coordinator::decide(locks, data.budget, command),
+            kind::RESOLVE => participant::resolve(data, locks, command, revision),
+            // `kind::FORGET` is the only remaining step.
+            _ => coordinator::forget(locks, command),
+        };
+        match result {
+            // A success is reported in the format of a key-value entry: a revision and a value.
+            Some((result_revision, bytes)) => {
+                self.results.push_entry(Some((result_revision, &bytes)))
+            }
+            None => self.results.push_outcome(Outcome::rejected(RETRY_LATER)),
+        }
+        Ok(())
     }
 }

@@ -98,7 +98,7 @@ pub(in crate::store) struct CostBudget {
 }
 
 impl CostBudget {
-    pub(in crate::store) fn new(call_limits: CallLimits) -> CostBudget {
+    pub fn new(call_limits: CallLimits) -> CostBudget {
         CostBudget {
             call_limits,
             call_cost: 0,
@@ -111,11 +111,11 @@ impl CostBudget {
         }
     }
 
-    pub(in crate::store) fn call_cost(&self) -> usize {
+    pub fn call_cost(&self) -> usize {
         self.call_cost
     }
 
-    pub(in crate::store) fn begin_record(&mut self) {
+    pub fn begin_record(&mut self) {
         (
             self.record_cost,
             self.large_requests_cost,
@@ -124,20 +124,20 @@ impl CostBudget {
     }
 
     #[inline]
-    pub(in crate::store) fn begin_command(&mut self) {
+    pub fn begin_command(&mut self) {
         (self.command_cost, self.command_cost_max) = (0, COST_BYTES_MAX);
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
     }
 
     /// Follows `begin_command` if the command is a Redis request.
-    pub(in crate::store) fn begin_redis_request(&mut self) {
+    pub fn begin_redis_request(&mut self) {
         if self.large_requests_cost >= COST_BYTES_MAX {
             self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
         }
     }
 
     /// Ends a Redis request that was executed, and returns its cost.
-    pub(in crate::store) fn end_redis_request(&mut self) -> usize {
+    pub fn end_redis_request(&mut self) -> usize {
         if self.command_cost > SMALL_REQUEST_BYTES_MAX && !self.is_command_budget_reduced() {
             self.record_cost -= self.command_cost;
             self.large_requests_cost += self.command_cost;
@@ -152,7 +152,7 @@ impl CostBudget {
     /// Returns the rejection for the current command, if a budget is exhausted. Call this before
     /// each read of the state.
     #[inline]
-    pub(in crate::store) fn rejection(&self) -> Option<Outcome> {
+    pub fn rejection(&self) -> Option<Outcome> {
         if self.is_record_exhausted {
             return Some(Outcome::rejected(RETRY_LATER));
         }
@@ -165,20 +165,20 @@ impl CostBudget {
     }
 
     /// Counts one range scan, and returns a rejection if the scan must not run.
-    pub(in crate::store) fn begin_range_scan(&mut self) -> Option<Outcome> {
+    pub fn begin_range_scan(&mut self) -> Option<Outcome> {
         self.range_scan_count += 1;
         let too_many = self.range_scan_count > RANGE_SCANS_MAX;
         self.rejection()
             .or(too_many.then_some(Outcome::rejected(RETRY_LATER)))
     }
 
-    pub(in crate::store) fn allows_unlimited_deletion(&self) -> bool {
+    pub fn allows_unlimited_deletion(&self) -> bool {
         self.record_cost < UNLIMITED_DELETION_START_MAX
     }
 
     /// Charges for reading or creating a value of `bytes`.
     #[inline]
-    pub(in crate::store) fn charge(&mut self, bytes: usize) {
+    pub fn charge(&mut self, bytes: usize) {
         self.command_cost += bytes;
         self.record_cost += bytes;
         self.call_cost += bytes;
@@ -187,13 +187,13 @@ impl CostBudget {
     /// Charges for work that stops as soon as the command exceeds its budget. The charge is capped
     /// just above the budget, because the excess differs between replicas: one that compiles a
     /// script stops midway, while one that has cached it is charged the whole compilation at once.
-    pub(in crate::store) fn charge_until_exceeded(&mut self, bytes: usize) {
+    pub fn charge_until_exceeded(&mut self, bytes: usize) {
         self.charge(bytes.min((self.command_cost_max + 1).saturating_sub(self.command_cost)));
     }
 
     /// Charges for a key that a range scan found. Returns false if the command has exceeded its
     /// budget.
-    pub(in crate::store) fn charge_range_key(&mut self, key: &[u8]) -> bool {
+    pub fn charge_range_key(&mut self, key: &[u8]) -> bool {
         self.charge(key.len() + RANGE_KEY_COST);
         self.command_cost <= self.command_cost_max
     }
@@ -201,19 +201,19 @@ impl CostBudget {
     /// Charges for a key that an earlier command of this record deleted, and that a range scan now
     /// skips. The current command is not charged, because its budget covers only the keys that it
     /// finds.
-    pub(in crate::store) fn charge_skipped_key(&mut self, key: &[u8]) {
+    pub fn charge_skipped_key(&mut self, key: &[u8]) {
         self.record_cost += key.len() + RANGE_KEY_COST;
         self.call_cost += key.len() + RANGE_KEY_COST;
     }
 
     /// Fails with `Busy` if the call has cost more than its thread may spend.
     #[inline]
-    pub(in crate::store) fn check_call_limit(&self) -> Result<(), StoreError> {
+    pub fn check_call_limit(&self) -> Result<(), StoreError> {
         self.check_below(self.call_limits.busy_above)
     }
 
     /// Like `check_call_limit`, with the limit for Redis requests.
-    pub(in crate::store) fn check_redis_call_limit(&self) -> Result<(), StoreError> {
+    pub fn check_redis_call_limit(&self) -> Result<(), StoreError> {
         self.check_below(self.call_limits.redis_busy_above)
     }
 
@@ -225,7 +225,7 @@ impl CostBudget {
     }
 
     /// Returns true if the call should end after the current record.
-    pub(in crate::store) fn is_call_exhausted(&self) -> bool {
+    pub fn is_call_exhausted(&self) -> bool {
         self.call_cost >= self.call_limits.end_at
     }
 }

@@ -15,36 +15,35 @@ use std::ops::Bound;
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::cost::CostBudget;
-use super::executor::Executor;
-use super::overlay::Lookup;
+use super::empty_ranges::EmptyRanges;
+use super::overlay::{Lookup, Overlay};
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
+use super::staged_data::StagedData;
 use crate::command::{Command, flag};
-use crate::store::StoreError;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
+use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::ExpiryClock;
+use crate::store::{StoreError, StoreLimits};
 
 /// The result of a range scan.
 pub(in crate::store) struct Listing {
     /// The live keys, in the order of the scan.
-    pub(in crate::store) keys: Vec<Vec<u8>>,
+    pub keys: Vec<Vec<u8>>,
     /// True if the scan passed a row in RocksDB that has expired but is not deleted yet.
     skipped_expired_row: bool,
 }
 
-impl Executor<'_> {
-    pub(in crate::store) fn delete_range(
-        &mut self,
-        command: &Command<'_>,
-        revision: u64,
-    ) -> Result<(), StoreError> {
-        let outcome = self.delete_keys_in_range(command, revision)?;
-        self.result_builder.push_outcome(outcome);
-        Ok(())
-    }
+/// Lists and deletes ranges of keys, and remembers which ranges are empty.
+pub(super) struct RangeScanner<'a> {
+    pub empty_ranges: &'a mut EmptyRanges,
+    pub limits: &'a StoreLimits,
+}
 
-    fn delete_keys_in_range(
+impl RangeScanner<'_> {
+    pub fn delete_range(
         &mut self,
+        data: &mut StagedData<'_>,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
@@ -53,21 +52,21 @@ impl Executor<'_> {
             return Ok(Outcome::number(0));
         }
         // The cost budget (`cost.rs`) limits the work of a log entry, including its range scans.
-        if let Some(rejection) = self.budget.begin_range_scan() {
+        if let Some(rejection) = data.budget.begin_range_scan() {
             return Ok(rejection);
         }
         let limit = usize::try_from(command.number).ok();
-        if limit.is_none() && !self.budget.allows_unlimited_deletion() {
+        if limit.is_none() && !data.budget.allows_unlimited_deletion() {
             return Ok(Outcome::rejected(RETRY_LATER));
         }
         let from_end = command.flags & flag::FROM_END != 0;
-        let Some(listing) = self.list_keys(first, end, limit, from_end)? else {
+        let Some(listing) = self.list_keys(data, first, end, limit, from_end)? else {
             return Ok(Outcome::rejected(OVER_LIMIT));
         };
         for key in &listing.keys {
-            self.apply_batch.overlay.delete(key, revision);
+            data.overlay.delete(key, revision);
         }
-        self.add_range_tombstone(command, &listing);
+        self.add_range_tombstone(data.overlay, command, &listing);
         self.record_empty_range(command, &listing.keys);
         Ok(Outcome::number(listing.keys.len() as i64))
     }
@@ -81,31 +80,30 @@ impl Executor<'_> {
     ///          applies the overlay's puts after the tombstone.
     /// Assumes: the group's rows in RocksDB do not change until this overlay is written.
     /// Tested:  tests/store/model.rs; tests/store/range_tombstones.rs.
-    fn add_range_tombstone(&mut self, command: &Command<'_>, listing: &Listing) {
+    fn add_range_tombstone(&self, overlay: &mut Overlay, command: &Command<'_>, listing: &Listing) {
         let [a, .., b] = &listing.keys[..] else {
             return;
         };
-        let is_large = listing.keys.len() >= self.context.limits.range_tombstone_keys_min;
+        let is_large = listing.keys.len() >= self.limits.range_tombstone_keys_min;
         if !is_large || listing.skipped_expired_row {
             return;
         }
         // The scan left out the cached empty ranges, which may contain expired rows.
-        let empty_ranges = &self.apply_batch.empty_ranges;
+        let empty_ranges = &self.empty_ranges;
         let (scan_first, scan_end) = empty_ranges.trim(command.key, command.value);
         let after_highest = [&a.max(b)[..], &[0]].concat();
         let first = scan_first.max(&a.min(b)[..]);
         let end = scan_end.min(&after_highest[..]);
         if first < end {
-            self.apply_batch.overlay.add_range_tombstone(first, end);
+            overlay.add_range_tombstone(first, end);
         }
     }
 
     /// Adds the range to `EmptyRanges`, the cache of ranges that are known to have no keys. If the
     /// command stopped at its limit, only the part up to the last deleted key is added.
-    /// `apply_batch` holds the in-memory state that accumulates until the next RocksDB write.
     fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
-        let empty_ranges = &mut self.apply_batch.empty_ranges;
+        let empty_ranges = &mut self.empty_ranges;
         match keys.last() {
             Some(last) if keys.len() as i64 == command.number => {
                 if command.flags & flag::FROM_END != 0 {
@@ -122,27 +120,18 @@ impl Executor<'_> {
     /// Returns up to `limit` live (neither deleted nor expired) keys in `[first, end)`. An empty
     /// `end` means unbounded. Returns `None` if they exceed the cost budget, or if there is no
     /// `limit` and there are more than `delete_range_keys_max` keys.
-    pub(in crate::store) fn list_keys(
-        &mut self,
+    pub fn list_keys(
+        &self,
+        data: &mut StagedData<'_>,
         first: &[u8],
         end: &[u8],
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Listing>, StoreError> {
-        // While earlier writes are on their way from the overlay to RocksDB, a scan would find them
-        // in neither place. A scan may also take too long for a thread that must not block
-        // (`no_slowdown`). In both cases, the caller retries after `Busy`.
-        if self.context.has_unwritten_closed_batch || self.context.mode.no_slowdown {
-            return Err(StoreError::Busy);
-        }
+        let database = data.stored.for_scan()?;
         // Skip the known-empty parts at both ends of the range. The resulting end is never empty.
-        let range_to_scan = self.apply_batch.empty_ranges.trim(first, end);
-        let stored = StoredKeyIterator::new(
-            self.context.database,
-            self.context.descriptor.data_keyspace.id(),
-            range_to_scan,
-            from_end,
-        );
+        let range_to_scan = self.empty_ranges.trim(first, end);
+        let stored = StoredKeyIterator::new(database, data.keyspace, range_to_scan, from_end);
         let bounds = (
             Bound::Included(first),
             if end.is_empty() {
@@ -151,8 +140,8 @@ impl Executor<'_> {
                 Bound::Excluded(end)
             },
         );
-        let keys_max_without_limit = self.context.limits.delete_range_keys_max;
-        let (overlay_keys, lookup) = self.apply_batch.overlay.keys_within(bounds);
+        let keys_max_without_limit = self.limits.delete_range_keys_max;
+        let (overlay_keys, lookup) = data.overlay.keys_within(bounds);
         let mut merger = KeyMerger {
             lookup,
             stored,
@@ -162,9 +151,9 @@ impl Executor<'_> {
                 Ordering::Less
             },
             limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
-            first_write_of_record: self.first_write_of_record,
-            clock: self.clock,
-            budget: &mut self.budget,
+            first_write_of_record: data.first_write_of_record,
+            clock: data.clock,
+            budget: data.budget,
         };
         let listing = if from_end {
             merger.keys(overlay_keys.rev())

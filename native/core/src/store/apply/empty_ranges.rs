@@ -40,20 +40,20 @@ pub(in crate::store) struct EmptyRanges {
 impl EmptyRanges {
     /// Called at the start of `Store::execute`, which executes several log entries and reverts them
     /// all if it fails.
-    pub(in crate::store) fn begin(&mut self) {
+    pub fn begin(&mut self) {
         self.added_in_this_call = false;
     }
 
     /// Called when the deletions of the current call are reverted. Clears the cache if the call
     /// added to it.
-    pub(in crate::store) fn undo(&mut self) {
+    pub fn undo(&mut self) {
         if self.added_in_this_call {
             self.ranges.clear();
         }
     }
 
     /// Records that all keys in `[first, end)` are deleted. An empty `end` is unbounded.
-    pub(in crate::store) fn add(&mut self, first: &[u8], end: &[u8]) {
+    pub fn add(&mut self, first: &[u8], end: &[u8]) {
         let (mut first, mut end) = (first.to_vec(), end_or_max(end).to_vec());
         if first >= end {
             return;
@@ -76,11 +76,7 @@ impl EmptyRanges {
 
     /// Removes the parts known to be empty from both ends of `[first, end)`, and returns the
     /// remaining range. If nothing remains, the returned `first >= end`.
-    pub(in crate::store) fn trim<'r>(
-        &'r self,
-        first: &'r [u8],
-        end: &'r [u8],
-    ) -> (&'r [u8], &'r [u8]) {
+    pub fn trim<'r>(&'r self, first: &'r [u8], end: &'r [u8]) -> (&'r [u8], &'r [u8]) {
         let (mut first, mut end) = (first, end_or_max(end));
         if let Some((_, to)) = self.last_range_starting_before(Bound::Included(first)) {
             first = first.max(to);
@@ -95,7 +91,7 @@ impl EmptyRanges {
 
     /// Called when the apply batch closes, with its writes in `overlay`. If their net effect is to
     /// put keys into a cached range, shortens that range to end at the lowest such key.
-    pub(in crate::store) fn on_apply_batch_closed(&mut self, overlay: &mut Overlay) {
+    pub fn on_apply_batch_closed(&mut self, overlay: &mut Overlay) {
         for position in 0..overlay.writes().len() {
             if self.ranges.is_empty() {
                 return;

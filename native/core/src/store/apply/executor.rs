@@ -4,26 +4,29 @@
 //!
 //! Execution changes nothing in RocksDB: its effects are collected in memory, in the group's *open
 //! apply batch*, which is later *closed* and written (see `writer.rs`). The commands themselves are
-//! implemented in further `impl Executor` blocks; start at `commands.rs`.
+//! dispatched by `commands.rs`.
 
 use std::ops::Range;
 
 use super::apply_batch::ApplyBatch;
+use super::apply_state::ApplyState;
+use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
-use super::responses::{
-    STATUS_APPLIED, STATUS_BLOCKED, STATUS_RESULTS_DISCARDED, STATUS_SEQUENCE_GAP,
-    STATUS_UNKNOWN_SESSION, STATUS_WRONG_SECRET, STATUS_WRONG_SHARD,
-};
+use super::delete_range::RangeScanner;
 use super::results::ResultBuilder;
 use super::sessions::{ResultLocation, SessionTable};
-use super::staged_sessions::Admission;
+use super::staged_data::{StagedData, StoredRows};
+use super::staged_sessions::{Admission, decode_stored_results};
 use crate::command::{BatchView, batches, parse_batch};
+use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
-use crate::store::db::database::Database;
-use crate::store::encode::ResultBatchHeader;
-use crate::store::expiry::clock::ExpiryClock;
+use crate::store::db::keys::{group_prefix, session_result_key};
+use crate::store::encode::{ResultBatchHeader, write_result_batch};
+use crate::store::expiry::clock::{ExpiryClock, time_at};
 use crate::store::shard::descriptor::RangeDescriptor;
-use crate::store::{AppliedPosition, ApplyMode, StoreError, StoreLimits};
+use crate::store::shard::split::execute_split;
+use crate::store::watch::change_capture::ChangeCapture;
+use crate::store::{AppliedPosition, StoreError, StoreLimits};
 
 /// The sizes of the headers that precede the results of a record and of a client batch. See
 /// `execute_record` for their layout.
@@ -42,71 +45,115 @@ const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 /// for it if there is no valid session.
 const NO_SEQUENCE: u64 = 0;
 
-/// The inputs that execution reads but does not change.
-#[derive(Clone, Copy)]
-pub(in crate::store) struct ExecutionContext<'a> {
-    pub(in crate::store) database: &'a Database,
-    pub(in crate::store) sessions: &'a SessionTable,
-    pub(in crate::store) group: u32,
-    /// The group's key range, and the location of its rows in RocksDB.
-    pub(in crate::store) descriptor: &'a RangeDescriptor,
-    pub(in crate::store) mode: ApplyMode,
-    pub(in crate::store) limits: StoreLimits,
-    /// True while the previous apply batch is closed but not yet written. RocksDB then lacks that
-    /// batch's changes, and must not be read.
-    pub(in crate::store) has_unwritten_closed_batch: bool,
+// The statuses of a client batch. `proto/command.fbs` describes them.
+const STATUS_APPLIED: u8 = 0;
+const STATUS_UNKNOWN_SESSION: u8 = 1;
+/// An earlier batch of the session has not been applied.
+const STATUS_SEQUENCE_GAP: u8 = 2;
+/// The batch was applied earlier, but its results are no longer stored.
+const STATUS_RESULTS_DISCARDED: u8 = 3;
+/// The batch lacks the secret with which its session was registered.
+const STATUS_WRONG_SECRET: u8 = 4;
+/// Another Raft group serves some of the keys. Also used if a batch for cluster metadata reaches a
+/// group that holds client keys, or the other way round.
+const STATUS_WRONG_SHARD: u8 = 5;
+/// The batch must wait for a cross-shard transaction. Either that transaction has locked some of
+/// the keys, or the batch is part of it and still lacks the values from the other shards.
+const STATUS_BLOCKED: u8 = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ApplyMode {
+    /// If true, the results of all commands are encoded. If false, only those are encoded that a
+    /// client session must keep in order to answer a retry.
+    pub wants_results: bool,
+    /// If true, an operation fails with `Busy` instead of waiting for a RocksDB stall or a disk
+    /// read. Set it on a latency-sensitive thread, such as the JavaScript thread.
+    pub no_slowdown: bool,
+}
+
+/// What all commands of one record share.
+#[derive(Default)]
+struct CurrentRecord {
+    term: u64,
+    clock: ExpiryClock,
+    unix_time: u64,
+    /// The position of the record's first write in `ApplyBatch::overlay`.
+    first_write: usize,
+    change_log_bytes: usize,
 }
 
 /// The state of one call of `Store::execute`.
 pub(in crate::store) struct Executor<'a> {
-    pub(in crate::store) context: ExecutionContext<'a>,
-    pub(in crate::store) apply_batch: &'a mut ApplyBatch,
-    pub(in crate::store) result_builder: ResultBuilder,
+    group: u32,
+    descriptor: &'a RangeDescriptor,
+    sessions: &'a SessionTable,
+    apply_batch: &'a mut ApplyBatch,
+    stored: StoredRows<'a>,
+    mode: ApplyMode,
+    limits: &'a StoreLimits,
     /// The deterministic limit on the work that a record, and the whole call, may cause.
-    pub(in crate::store) budget: CostBudget,
-    /// The position of the current record's first write in `apply_batch.overlay`, the list of
-    /// writes to client keys.
-    pub(in crate::store) first_write_of_record: usize,
-    /// A cross-shard command temporarily adds copies of other shards' keys to `apply_batch.overlay`
-    /// (see `txn/cross_shard.rs`). This is the position of the first copy, or `usize::MAX` outside
-    /// such a command.
-    pub(in crate::store) first_imported_write: usize,
-    /// The time at the current record, which decides expiry.
-    pub(in crate::store) clock: ExpiryClock,
-    /// An upper bound of the Unix time at the current record, or zero if none is known.
-    pub(in crate::store) unix_time: u64,
-    pub(in crate::store) term: u64,
-    /// The bytes that the current record has added to the change log, which serves watches.
-    pub(in crate::store) change_log_bytes: usize,
-    /// A reusable buffer for building RocksDB keys.
-    pub(in crate::store) key_buffer: Vec<u8>,
+    budget: CostBudget,
+    record: CurrentRecord,
+    result_builder: ResultBuilder,
+    key_buffer: Vec<u8>,
 }
 
 impl<'a> Executor<'a> {
-    pub(in crate::store) fn new(
-        context: ExecutionContext<'a>,
-        apply_batch: &'a mut ApplyBatch,
+    pub fn new(
+        group: u32,
+        state: &'a mut ApplyState,
+        stored: StoredRows<'a>,
+        mode: ApplyMode,
+        limits: &'a StoreLimits,
         call_limits: CallLimits,
     ) -> Executor<'a> {
         Executor {
-            context,
-            apply_batch,
-            result_builder: ResultBuilder::default(),
+            group,
+            descriptor: &state.descriptor,
+            sessions: &state.sessions,
+            apply_batch: &mut state.apply_batch,
+            stored,
+            mode,
+            limits,
             budget: CostBudget::new(call_limits),
-            first_write_of_record: 0,
-            first_imported_write: usize::MAX,
-            clock: ExpiryClock::default(),
-            unix_time: 0,
-            term: 0,
-            change_log_bytes: 0,
+            record: CurrentRecord::default(),
+            result_builder: ResultBuilder::default(),
             key_buffer: Vec::new(),
         }
+    }
+
+    /// Executes records until the apply batch is full, and returns their cost. On an error, undoes
+    /// all changes to the apply batch and to `out`.
+    pub fn execute(
+        mut self,
+        records: &mut dyn Iterator<Item = RecordView<'_>>,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, StoreError> {
+        let start = out.len();
+        let savepoint = self.apply_batch.begin();
+        let result = catch_panic(|| {
+            while !self.is_full(out.len() - start) {
+                let Some(record) = records.next() else { break };
+                self.execute_record(record, out)?;
+            }
+            Ok(self.budget.call_cost())
+        });
+        let index = self.apply_batch.applied.index + 1;
+        let result = result.unwrap_or_else(|panic| {
+            let reason = format!("internal error (a bug in eraft): {panic}");
+            Err(StoreError::invalid_entry(index, reason))
+        });
+        if result.is_err() {
+            self.apply_batch.undo(savepoint);
+            out.truncate(start);
+        }
+        result
     }
 
     /// Returns true if the apply batch should be written before another record is executed: because
     /// it is large, because this call has done too much work, or because it contains a shard split.
     /// `result_bytes` is the size of the results that this call has encoded so far.
-    pub(in crate::store) fn is_full(&self, result_bytes: usize) -> bool {
+    fn is_full(&self, result_bytes: usize) -> bool {
         self.apply_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
             || self.apply_batch.split.is_some()
@@ -119,27 +166,30 @@ impl<'a> Executor<'a> {
     /// | index u64 | term u64 | batches u32 | remaining bytes u32 |
     /// then for each batch: | length u32 | zero u32 | ResultBatch … | zero padding to 8 |
     /// ```
-    pub(in crate::store) fn execute_record(
+    fn execute_record(
         &mut self,
         record: RecordView<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let header = record.header();
         self.check_log_position(&header)?;
-        self.first_write_of_record = self.apply_batch.overlay.writes().len();
-        let (time, real_time) = self.apply_batch.applied.time_at(&record);
-        self.clock = ExpiryClock {
-            log_time: time,
-            downtime: real_time.downtime,
+        let previous = &self.apply_batch.applied;
+        let (time, real_time) = time_at(previous.time, previous.real_time, &record);
+        self.record = CurrentRecord {
+            term: header.term,
+            clock: ExpiryClock {
+                log_time: time,
+                downtime: real_time.downtime,
+            },
+            unix_time: real_time.unix_time,
+            first_write: self.apply_batch.overlay.writes().len(),
+            change_log_bytes: 0,
         };
-        self.unix_time = real_time.unix_time;
-        self.term = header.term;
-        self.change_log_bytes = 0;
         self.apply_batch.change_log.discard_old(time);
         self.budget.begin_record();
         self.result_builder.begin_record();
         let start = out.len();
-        if self.context.mode.wants_results {
+        if self.mode.wants_results {
             // The last 8 bytes of the header, `batches` and `remaining bytes`, are filled in below.
             out.extend_from_slice(&header.index.to_le_bytes());
             out.extend_from_slice(&header.term.to_le_bytes());
@@ -162,7 +212,9 @@ impl<'a> Executor<'a> {
             }
             KIND_NOOP | KIND_CONF => 0,
             KIND_SPLIT => {
-                self.split(record.payload());
+                let (log, range) = (&mut self.apply_batch.change_log, &self.descriptor.key_range);
+                self.apply_batch.split =
+                    execute_split(log, time, self.group, range, record.payload());
                 0
             }
             KIND_COMMANDS => {
@@ -176,7 +228,7 @@ impl<'a> Executor<'a> {
                 ));
             }
         };
-        if self.context.mode.wants_results {
+        if self.mode.wants_results {
             let remaining_bytes = (out.len() - start - RECORD_HEADER_BYTES) as u32;
             out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
             out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
@@ -195,7 +247,7 @@ impl<'a> Executor<'a> {
     /// Checks that the record belongs to this group and directly follows the last executed one.
     fn check_log_position(&self, header: &Header) -> Result<(), StoreError> {
         let previous = &self.apply_batch.applied;
-        if header.group != self.context.group
+        if header.group != self.group
             || header.index != previous.index + 1
             || header.term < previous.term
         {
@@ -240,11 +292,11 @@ impl<'a> Executor<'a> {
                 break;
             };
             let start = out.len();
-            if self.context.mode.wants_results {
+            if self.mode.wants_results {
                 out.extend_from_slice(&[0; BATCH_HEADER_BYTES]); // filled in below
             }
             self.execute_batch(&batch, revision, out)?;
-            if self.context.mode.wants_results {
+            if self.mode.wants_results {
                 let length = (out.len() - start - BATCH_HEADER_BYTES) as u32;
                 out[start..start + 4].copy_from_slice(&length.to_le_bytes());
                 let padded_length = (length as usize).next_multiple_of(8);
@@ -265,9 +317,9 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
         let (descriptor, txn_locks, term) = (
-            self.context.descriptor,
+            self.descriptor,
             &self.apply_batch.txn_locks,
-            self.term,
+            self.record.term,
         );
         // `None` unless the batch has a key that is in another shard or is locked by a transaction.
         let rejection_status = || match descriptor.accepts_batch(batch) {
@@ -284,19 +336,20 @@ impl<'a> Executor<'a> {
             // A `register` batch creates a session, whose id is `revision`. The session's batches
             // must present the same `secret`.
             if batch.register {
-                let sessions_max = self.context.limits.sessions_max;
-                let session_table = self.context.sessions;
+                let sessions_max = self.limits.sessions_max;
+                let session_table = self.sessions;
                 let staged_sessions = &mut self.apply_batch.staged_sessions;
                 staged_sessions.register(session_table, sessions_max, revision, batch.secret);
             } else {
-                self.execute_commands(batch, revision, self.context.mode.wants_results)?;
+                let wants_results = self.mode.wants_results;
+                self.dispatcher().execute(batch, revision, wants_results)?;
             }
-            self.reply(out, batch, STATUS_APPLIED, revision, NO_SEQUENCE);
+            self.reply(out, batch, revision, NO_SEQUENCE);
             return Ok(());
         }
         // Check the batch against its session: is it the next one, a retry, or out of order?
         let (admission, last_sequence) = self.apply_batch.staged_sessions.admit(
-            self.context.sessions,
+            self.sessions,
             batch,
             revision,
             rejection_status,
@@ -314,13 +367,14 @@ impl<'a> Executor<'a> {
             }
             Admission::Apply => {
                 // Every replica needs the results, because the session stores them for retries.
-                self.execute_commands(batch, revision, /* wants_results */ true)?;
+                self.dispatcher()
+                    .execute(batch, revision, /* wants_results */ true)?;
                 self.apply_batch
                     .record_session_results(batch, revision, &self.result_builder);
-                self.reply(out, batch, STATUS_APPLIED, revision, last_sequence);
+                self.reply(out, batch, revision, last_sequence);
             }
             // A retry of an applied batch. Repeat the stored results.
-            Admission::Duplicate(original) if self.context.mode.wants_results => {
+            Admission::Duplicate(original) if self.mode.wants_results => {
                 let has_results = original.location != ResultLocation::Discarded;
                 let header = ResultBatchHeader {
                     status: if has_results {
@@ -336,6 +390,124 @@ impl<'a> Executor<'a> {
             }
             Admission::Duplicate(_) => {}
         }
+        Ok(())
+    }
+
+    /// Divides the apply batch among the components that execute commands.
+    fn dispatcher(&mut self) -> CommandDispatcher<'_> {
+        let (batch, key_range) = (&mut *self.apply_batch, &self.descriptor.key_range);
+        CommandDispatcher {
+            data: StagedData {
+                overlay: &mut batch.overlay,
+                timers: &mut batch.timers,
+                stored: self.stored,
+                budget: &mut self.budget,
+                key_range,
+                keyspace: self.descriptor.data_keyspace.id(),
+                clock: self.record.clock,
+                first_write_of_record: self.record.first_write,
+                key_buffer: &mut self.key_buffer,
+            },
+            ranges: RangeScanner {
+                empty_ranges: &mut batch.empty_ranges,
+                limits: self.limits,
+            },
+            changes: ChangeCapture {
+                change_log: &mut batch.change_log,
+                record_bytes: &mut self.record.change_log_bytes,
+                log_time: self.record.clock.log_time,
+                no_slowdown: self.mode.no_slowdown,
+                cluster_id: batch.applied.cluster_id,
+                group: self.group,
+                key_range,
+            },
+            txn_locks: &mut batch.txn_locks,
+            users: &mut batch.users,
+            results: &mut self.result_builder,
+            group: self.group,
+            group_keyspace: self.descriptor.group_keyspace.id(),
+            term: self.record.term,
+            unix_time: self.record.unix_time,
+        }
+    }
+
+    fn reject(&self, out: &mut Vec<u8>, batch: &BatchView<'_>, status: u8, last_sequence: u64) {
+        if self.mode.wants_results {
+            // Mark the commands that are blocked by a lock, so that the client can resend the
+            // others at once.
+            let blocked_commands = (status == STATUS_BLOCKED)
+                .then(|| self.apply_batch.txn_locks.blocked_command_results(batch));
+            write_result_batch(
+                out,
+                ResultBatchHeader {
+                    status,
+                    first_revision: 0, // no command was executed
+                    count: batch.count,
+                    last_sequence,
+                },
+                blocked_commands.unwrap_or_default().results(),
+                /* data */ &[],
+            );
+        }
+    }
+
+    /// Encodes the results in `result_builder`. `first_revision` is the revision (a per-group
+    /// command counter) of the batch's first command.
+    fn reply(
+        &self,
+        out: &mut Vec<u8>,
+        batch: &BatchView<'_>,
+        first_revision: u64,
+        last_sequence: u64,
+    ) {
+        if self.mode.wants_results {
+            let header = ResultBatchHeader {
+                status: STATUS_APPLIED,
+                first_revision,
+                count: batch.count,
+                last_sequence,
+            };
+            // For a batch of plain puts and deletes, the client derives the results from
+            // `first_revision`, so none are sent. Otherwise, `results` has a fixed-size header per
+            // command, and `data` has the values that the commands returned.
+            let (results, data) = if batch.has_implied_results {
+                (&[][..], &[][..])
+            } else {
+                (self.result_builder.results(), self.result_builder.data())
+            };
+            write_result_batch(out, header, results, data);
+        }
+    }
+
+    /// Replies to a retried batch with the results of the original. `Stored` results are in the
+    /// session, either in memory or in RocksDB. Otherwise only `header` is sent: the client can
+    /// derive the results from it, or they were discarded.
+    fn reply_to_duplicate(
+        &self,
+        batch: &BatchView<'_>,
+        header: ResultBatchHeader,
+        location: ResultLocation,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        if location != ResultLocation::Stored {
+            write_result_batch(out, header, /* results */ &[], /* data */ &[]);
+            return Ok(());
+        }
+        // The results of a recent batch are still in `apply_batch`, the changes that are collected
+        // in memory for the next RocksDB write.
+        if let Some(stored) = self.apply_batch.staged_sessions.staged_results(batch) {
+            let (results, data) = decode_stored_results(stored)?;
+            write_result_batch(out, header, results, data);
+            return Ok(());
+        }
+        let prefix = group_prefix(self.descriptor.group_keyspace.id());
+        let key = session_result_key(batch.session, batch.sequence);
+        let stored = self.stored.get(&[&prefix[..], &key].concat())?;
+        let stored = stored.ok_or_else(|| {
+            StoreError::corrupted("the stored results of a session's batch are missing")
+        })?;
+        let (results, data) = decode_stored_results(&stored)?;
+        write_result_batch(out, header, results, data);
         Ok(())
     }
 }

@@ -18,12 +18,13 @@
 //!          starts far above the revision of its backup.
 //! Tested:  tests/store/locks.rs
 
-use super::executor::Executor;
-use super::results::Outcome;
+use super::results::{Outcome, ResultBuilder};
+use super::staged_data::StagedData;
 use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::expiry::clock::lock_expiry;
+use crate::store::watch::change_capture::ChangeCapture;
 use crate::store::watch::change_log::change;
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
@@ -44,159 +45,162 @@ pub(in crate::store) struct LockState {
     waiters: Vec<(RequestId, u64)>,
 }
 
-impl Executor<'_> {
-    /// Executes a lock, renew or unlock command. If the request holds the lock afterwards, the
-    /// result of lock and renew is the fencing token. Otherwise renew returns 0, and lock joins the
-    /// queue (see `enqueue_waiter`). The result of unlock is 1 if the request held the lock, and 0
-    /// if not.
-    pub(in crate::store) fn execute_lock(
-        &mut self,
-        command: &Command<'_>,
-        revision: u64,
-    ) -> Result<(), StoreError> {
-        // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
-        if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.push_outcome(rejection);
-            return Ok(());
-        }
-        let name = command.key;
-        let expires_at = match command.ttl_ms() {
-            0 => NEVER,
-            ttl_ms => lock_expiry(self.clock.log_time + ttl_ms),
-        };
-        // `parse_batch` has checked that the value starts with a request id.
-        let (&request_id, value) = command.value.split_first_chunk().expect("verified");
-        let mut state = self.load_lock_state(name, revision)?;
-        let held_by_request = state
-            .revision_and_expiry
-            .filter(|_| state.holder == Some(request_id));
-        let has_no_waiter_ahead = state
-            .waiters
-            .first()
-            .is_none_or(|(first, _)| *first == request_id);
-        match (command.kind, held_by_request) {
-            (kind::UNLOCK, _) => {
-                if held_by_request.is_some() {
-                    // `apply_batch.overlay` collects the writes that are not in RocksDB yet.
-                    self.apply_batch.overlay.delete(name, revision);
-                    (state.revision_and_expiry, state.holder) = (None, None);
-                }
-                state.waiters.retain(|(waiter, _)| *waiter != request_id);
-                self.result_builder
-                    .push_outcome(Outcome::number(held_by_request.is_some().into()));
-            }
-            // A renewal, or a retried lock command, by the current holder.
-            (_, Some((token, _))) => {
-                self.update_expiry(name, expires_at)?;
-                state.revision_and_expiry = Some((token, expires_at));
-                self.result_builder
-                    .push_outcome(Outcome::number(token as i64));
-            }
-            (kind::RENEW, None) => self.result_builder.push_outcome(Outcome::number(0)),
-            // A lock command acquires the free lock.
-            _ if state.revision_and_expiry.is_none() && has_no_waiter_ahead => {
-                self.apply_batch.overlay.put(name, revision, value);
-                self.apply_batch.overlay.last_write().expires_at = expires_at;
-                (state.revision_and_expiry, state.holder) =
-                    (Some((revision, expires_at)), Some(request_id));
-                state.waiters.retain(|(waiter, _)| *waiter != request_id);
-                self.result_builder
-                    .push_outcome(Outcome::number(revision as i64));
-            }
-            _ => self.enqueue_waiter(&mut state, request_id, expires_at),
-        }
-        self.save_lock_state(name, &state);
-        Ok(())
+/// Executes a lock, renew or unlock command. If the request holds the lock afterwards, the
+/// result of lock and renew is the fencing token. Otherwise renew returns 0, and lock joins the
+/// queue (see `enqueue_waiter`). The result of unlock is 1 if the request held the lock, and 0
+/// if not.
+pub(in crate::store) fn execute_lock(
+    data: &mut StagedData<'_>,
+    changes: &mut ChangeCapture<'_>,
+    results: &mut ResultBuilder,
+    command: &Command<'_>,
+    revision: u64,
+) -> Result<(), StoreError> {
+    // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
+    if let Some(rejection) = data.budget.rejection() {
+        results.push_outcome(rejection);
+        return Ok(());
     }
+    let name = command.key;
+    let expires_at = match command.ttl_ms() {
+        0 => NEVER,
+        ttl_ms => lock_expiry(data.clock.log_time + ttl_ms),
+    };
+    // `parse_batch` has checked that the value starts with a request id.
+    let (&request_id, value) = command.value.split_first_chunk().expect("verified");
+    let mut state = load_lock_state(data, name, revision)?;
+    let held_by_request = state
+        .revision_and_expiry
+        .filter(|_| state.holder == Some(request_id));
+    let has_no_waiter_ahead = state
+        .waiters
+        .first()
+        .is_none_or(|(first, _)| *first == request_id);
+    match (command.kind, held_by_request) {
+        (kind::UNLOCK, _) => {
+            if held_by_request.is_some() {
+                // The overlay collects the writes that are not in RocksDB yet.
+                data.overlay.delete(name, revision);
+                (state.revision_and_expiry, state.holder) = (None, None);
+            }
+            state.waiters.retain(|(waiter, _)| *waiter != request_id);
+            results.push_outcome(Outcome::number(held_by_request.is_some().into()));
+        }
+        // A renewal, or a retried lock command, by the current holder.
+        (_, Some((token, _))) => {
+            data.update_expiry(name, expires_at)?;
+            state.revision_and_expiry = Some((token, expires_at));
+            results.push_outcome(Outcome::number(token as i64));
+        }
+        (kind::RENEW, None) => results.push_outcome(Outcome::number(0)),
+        // A lock command acquires the free lock.
+        _ if state.revision_and_expiry.is_none() && has_no_waiter_ahead => {
+            data.overlay.put(name, revision, value);
+            data.overlay.last_write().expires_at = expires_at;
+            (state.revision_and_expiry, state.holder) =
+                (Some((revision, expires_at)), Some(request_id));
+            state.waiters.retain(|(waiter, _)| *waiter != request_id);
+            results.push_outcome(Outcome::number(revision as i64));
+        }
+        _ => {
+            enqueue_waiter(&mut state, request_id, expires_at);
+            // Instead of a token, the result has a position in the *change log*, the stream that
+            // serves watches. The client watches from there for a `LOCK_AVAILABLE` event.
+            changes.push_watch_start_result(results);
+        }
+    }
+    save_lock_state(data, changes, name, &state);
+    Ok(())
+}
 
-    /// Adds the request to the queue, or extends its expiry time if it is already waiting.
-    ///
-    /// Instead of a token, the result has a position in the *change log*, the stream that serves
-    /// watches. The client watches from there for a `LOCK_AVAILABLE` event (see `save_lock_state`).
-    fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
-        let count = state.waiters.len();
-        match state
-            .waiters
-            .iter_mut()
-            .find(|(waiter, _)| *waiter == request_id)
-        {
-            Some((_, waiter_expiry)) => *waiter_expiry = expires_at,
-            None if count < WAITERS_MAX => state.waiters.push((request_id, expires_at)),
-            None => {} // the queue is full; the client will retry
-        }
-        self.push_watch_start_result();
+/// Adds the request to the queue, or extends its expiry time if it is already waiting.
+fn enqueue_waiter(state: &mut LockState, request_id: RequestId, expires_at: u64) {
+    let count = state.waiters.len();
+    match state
+        .waiters
+        .iter_mut()
+        .find(|(waiter, _)| *waiter == request_id)
+    {
+        Some((_, waiter_expiry)) => *waiter_expiry = expires_at,
+        None if count < WAITERS_MAX => state.waiters.push((request_id, expires_at)),
+        None => {} // the queue is full; the client will retry
     }
+}
 
-    /// Loads the state of a lock, and drops expired waiters. If the lock's key has expired, deletes
-    /// it at `revision`.
-    pub(in crate::store) fn load_lock_state(
-        &mut self,
-        name: &[u8],
-        revision: u64,
-    ) -> Result<LockState, StoreError> {
-        // `Some` if the key is still live.
-        let revision_and_expiry = self.delete_if_expired(name, revision)?;
-        // `timer` locates the row, in RocksDB or among the unwritten `timers`. `entry` reads it.
-        let timer = self.timer(name)?;
-        let (_due_time, bytes) = timer.entry(&self.apply_batch.timers).unwrap_or_default();
-        self.budget.charge(bytes.len());
-        // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
-        let mut items = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|item| {
-            let (&request_id, number) = item.split_first_chunk()?;
-            let (number, _rest) = split_u64(number)?;
-            Some((request_id, number))
-        });
-        // The stored holder is stale if the key has since expired or been overwritten.
-        let holder = items.next().filter(|(_, token)| {
-            revision_and_expiry.is_some_and(|(revision, _)| revision == *token)
-        });
-        Ok(LockState {
-            revision_and_expiry,
-            holder: holder.map(|(request_id, _)| request_id),
-            waiters: items
-                .filter(|(_, expires_at)| !self.clock.has_passed(*expires_at))
-                .collect(),
-        })
-    }
+/// Loads the state of a lock, and drops expired waiters. If the lock's key has expired, deletes
+/// it at `revision`.
+pub(in crate::store) fn load_lock_state(
+    data: &mut StagedData<'_>,
+    name: &[u8],
+    revision: u64,
+) -> Result<LockState, StoreError> {
+    // `Some` if the key is still live.
+    let revision_and_expiry = data.delete_if_expired(name, revision)?;
+    // `timer` locates the row, in RocksDB or among the unwritten `timers`. `entry` reads it.
+    let timer = data.timer(name)?;
+    let (_due_time, bytes) = timer.entry(data.timers).unwrap_or_default();
+    data.budget.charge(bytes.len());
+    // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
+    let mut items = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|item| {
+        let (&request_id, number) = item.split_first_chunk()?;
+        let (number, _rest) = split_u64(number)?;
+        Some((request_id, number))
+    });
+    // The stored holder is stale if the key has since expired or been overwritten.
+    let holder = items
+        .next()
+        .filter(|(_, token)| revision_and_expiry.is_some_and(|(revision, _)| revision == *token));
+    Ok(LockState {
+        revision_and_expiry,
+        holder: holder.map(|(request_id, _)| request_id),
+        waiters: items
+            .filter(|(_, expires_at)| !data.clock.has_passed(*expires_at))
+            .collect(),
+    })
+}
 
-    /// Stores the lock's state in its timer row, which is due when the key or the first waiter
-    /// expires. Notifies the first waiter through the change log. The event's revision is 0 if the
-    /// lock is free, and otherwise the holder's token. In the latter case, the waiter watches the
-    /// key itself, because an ordinary delete frees the lock without reading its queue.
-    pub(in crate::store) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
-        let first_waiter = state.waiters.first();
-        let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
-        if let Some((request_id, _)) = first_waiter {
-            self.emit_event(
-                change::LOCK_AVAILABLE,
-                /* revision */ token,
-                /* key */ request_id,
-                /* value */ &[],
-            );
-        }
-        let waiter_expiry = first_waiter.map_or(NEVER, |(_, waiter_expiry)| *waiter_expiry);
-        // Downtime makes the timer of a lock fire early. It is then only set again.
-        let due = self
-            .clock
-            .deadline(expires_at)
-            .min(self.clock.deadline(waiter_expiry));
-        // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
-        // new due time, which is `NEVER` for a deletion.
-        if due == NEVER {
-            return self.apply_batch.timers.delete(name, NEVER);
-        }
-        let mut bytes = Vec::new();
-        if state.holder.is_some() || first_waiter.is_some() {
-            // Without a holder, the first item is all zeros.
-            let holder = state
-                .holder
-                .map(|request_id| (request_id, token))
-                .unwrap_or_default();
-            for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
-                bytes.extend_from_slice(request_id);
-                bytes.extend_from_slice(&number.to_le_bytes());
-            }
-        }
-        self.apply_batch.timers.put(name, due, &bytes);
+/// Stores the lock's state in its timer row, which is due when the key or the first waiter
+/// expires. Notifies the first waiter through the change log. The event's revision is 0 if the
+/// lock is free, and otherwise the holder's token. In the latter case, the waiter watches the
+/// key itself, because an ordinary delete frees the lock without reading its queue.
+pub(in crate::store) fn save_lock_state(
+    data: &mut StagedData<'_>,
+    changes: &mut ChangeCapture<'_>,
+    name: &[u8],
+    state: &LockState,
+) {
+    let first_waiter = state.waiters.first();
+    let (token, expires_at) = state.revision_and_expiry.unwrap_or((0, NEVER));
+    if let Some((request_id, _)) = first_waiter {
+        changes.emit_event(
+            change::LOCK_AVAILABLE,
+            /* revision */ token,
+            /* key */ request_id,
+            /* value */ &[],
+        );
     }
+    let waiter_expiry = first_waiter.map_or(NEVER, |(_, waiter_expiry)| *waiter_expiry);
+    // Downtime makes the timer of a lock fire early. It is then only set again.
+    let due = data
+        .clock
+        .deadline(expires_at)
+        .min(data.clock.deadline(waiter_expiry));
+    // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
+    // new due time, which is `NEVER` for a deletion.
+    if due == NEVER {
+        return data.timers.delete(name, NEVER);
+    }
+    let mut bytes = Vec::new();
+    if state.holder.is_some() || first_waiter.is_some() {
+        // Without a holder, the first item is all zeros.
+        let holder = state
+            .holder
+            .map(|request_id| (request_id, token))
+            .unwrap_or_default();
+        for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
+            bytes.extend_from_slice(request_id);
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+    }
+    data.timers.put(name, due, &bytes);
 }

@@ -15,7 +15,8 @@ use std::ops::{Bound, RangeBounds};
 
 use rustc_hash::FxHashMap;
 
-use crate::store::db::keys::{NEVER, StoredValue};
+use crate::store::db::keys::NEVER;
+use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::keyed_hash::PROCESS_HASHER;
 
@@ -52,15 +53,15 @@ pub(in crate::store) enum Value {
 pub(in crate::store) struct Write {
     key: Span,
     /// The revision of the command that made this write. As in etcd, it grows with each command.
-    pub(in crate::store) revision: u64,
-    pub(in crate::store) value: Value,
+    pub revision: u64,
+    pub value: Value,
     /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
-    pub(in crate::store) expires_at: u64,
+    pub expires_at: u64,
     /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
     /// a Redis command (see `change_log::cause`).
-    pub(in crate::store) cause: u8,
+    pub cause: u8,
     /// True if only the TTL changed.
-    pub(in crate::store) is_ttl_only: bool,
+    pub is_ttl_only: bool,
     /// The position of the previous write with the same key hash. Set when this write is indexed.
     previous_with_hash: u32,
 }
@@ -103,37 +104,31 @@ pub(in crate::store) struct Savepoint {
 
 impl Overlay {
     #[inline]
-    pub(in crate::store) fn put(&mut self, key: &[u8], revision: u64, value: &[u8]) {
+    pub fn put(&mut self, key: &[u8], revision: u64, value: &[u8]) {
         let value = self.store_bytes(value);
         self.push(key, revision, Value::Bytes(value));
     }
 
     #[inline]
-    pub(in crate::store) fn delete(&mut self, key: &[u8], revision: u64) {
+    pub fn delete(&mut self, key: &[u8], revision: u64) {
         self.push(key, revision, Value::Absent);
     }
 
     /// Lets the write to RocksDB delete all rows in `[first, end)` at once, before it applies this
     /// overlay. Each of these rows must already have a write here. Lookups ignore the range.
-    pub(in crate::store) fn add_range_tombstone(&mut self, first: &[u8], end: &[u8]) {
+    pub fn add_range_tombstone(&mut self, first: &[u8], end: &[u8]) {
         let range = (self.store_bytes(first), self.store_bytes(end));
         self.range_tombstones.push(range);
     }
 
-    pub(in crate::store) fn range_tombstones(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub fn range_tombstones(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let ranges = self.range_tombstones.iter();
         ranges.map(|&(first, end)| (self.span_bytes(first), self.span_bytes(end)))
     }
 
     /// Appends `suffix` to a value that is not in the overlay. `existing` is that value, as read
     /// from RocksDB.
-    pub(in crate::store) fn append_to_stored(
-        &mut self,
-        key: &[u8],
-        revision: u64,
-        existing: &[u8],
-        suffix: &[u8],
-    ) {
+    pub fn append_to_stored(&mut self, key: &[u8], revision: u64, existing: &[u8], suffix: &[u8]) {
         let value = self.add_buffer([existing, suffix].concat());
         self.push(key, revision, value);
     }
@@ -144,13 +139,7 @@ impl Overlay {
     /// Repeated appends share one buffer, which grows in place. The value of each of these writes
     /// is the buffer's first `length` bytes. Any bytes beyond the last write's length come from an
     /// undone append, and are dropped here.
-    pub(in crate::store) fn append_to_write(
-        &mut self,
-        key: &[u8],
-        revision: u64,
-        position: usize,
-        suffix: &[u8],
-    ) {
+    pub fn append_to_write(&mut self, key: &[u8], revision: u64, position: usize, suffix: &[u8]) {
         let value = match self.writes[position].value {
             Value::Absent => Value::Bytes(self.store_bytes(suffix)),
             Value::Bytes(span) => {
@@ -205,14 +194,14 @@ impl Overlay {
 
     /// Returns the newest write, whatever its key, so that the caller can set its expiry time or
     /// cause.
-    pub(in crate::store) fn last_write(&mut self) -> &mut Write {
+    pub fn last_write(&mut self) -> &mut Write {
         self.writes
             .last_mut()
             .expect("the caller has just added a write")
     }
 
     #[inline]
-    pub(in crate::store) fn stored_value(&self, write: &Write) -> Option<StoredValue<'_>> {
+    pub fn stored_value(&self, write: &Write) -> Option<StoredValue<'_>> {
         Some(StoredValue {
             revision: write.revision,
             expires_at: write.expires_at,
@@ -222,11 +211,11 @@ impl Overlay {
 
     /// Returns the approximate memory use, which is at least the size of the resulting RocksDB
     /// `WriteBatch`. A buffer that several appends share is counted once.
-    pub(in crate::store) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_OVERHEAD_BYTES
     }
 
-    pub(in crate::store) fn writes(&self) -> &[Write] {
+    pub fn writes(&self) -> &[Write] {
         &self.writes
     }
 
@@ -236,12 +225,12 @@ impl Overlay {
     }
 
     #[inline]
-    pub(in crate::store) fn key(&self, write: &Write) -> &[u8] {
+    pub fn key(&self, write: &Write) -> &[u8] {
         self.span_bytes(write.key)
     }
 
     /// Returns the bytes of `value`, or `None` for a deletion.
-    pub(in crate::store) fn value_bytes(&self, value: Value) -> Option<&[u8]> {
+    pub fn value_bytes(&self, value: Value) -> Option<&[u8]> {
         match value {
             Value::Absent => None,
             Value::Bytes(span) => Some(self.span_bytes(span)),
@@ -252,7 +241,7 @@ impl Overlay {
     }
 
     /// Returns the position of the last write of `key`.
-    pub(in crate::store) fn find(&mut self, key: &[u8]) -> Option<usize> {
+    pub fn find(&mut self, key: &[u8]) -> Option<usize> {
         if self.writes.is_empty() {
             return None;
         }
@@ -284,7 +273,7 @@ impl Overlay {
 
     /// Returns the written keys within `bounds` in order, and a handle for looking up their last
     /// writes.
-    pub(in crate::store) fn keys_within(
+    pub fn keys_within(
         &mut self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> (impl DoubleEndedIterator<Item = &[u8]>, Lookup<'_>) {
@@ -321,7 +310,7 @@ impl Overlay {
         })
     }
 
-    pub(in crate::store) fn savepoint(&self) -> Savepoint {
+    pub fn savepoint(&self) -> Savepoint {
         Savepoint {
             writes: self.writes.len(),
             bytes: self.bytes.len(),
@@ -332,7 +321,7 @@ impl Overlay {
     }
 
     /// Discards all writes since `savepoint`.
-    pub(in crate::store) fn undo(&mut self, savepoint: Savepoint) {
+    pub fn undo(&mut self, savepoint: Savepoint) {
         while self.writes.len() > savepoint.writes {
             let write = self
                 .writes
@@ -367,7 +356,7 @@ impl Overlay {
     }
 
     /// Removes all writes, and retains a bounded capacity for reuse.
-    pub(in crate::store) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.writes.clear();
         self.writes.shrink_to(RETAINED_WRITES_MAX);
         self.bytes.clear();
@@ -394,7 +383,7 @@ pub(in crate::store) struct Lookup<'o>(&'o Overlay);
 impl Lookup<'_> {
     /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
     /// deleted nor expired by `clock`. Panics if `key` has no write.
-    pub(in crate::store) fn last_write(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
+    pub fn last_write(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
         let position = self
             .0
             .find_indexed(key)

@@ -10,14 +10,18 @@
 //! Assumes: a script cannot catch `RedisError::Abort`.
 //! Tested:  test/redis/scripts.test.ts
 
-use super::executor::Executor;
-use super::results::RETRY_LATER;
+use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
+
+use super::delete_range::RangeScanner;
+use super::results::{RETRY_LATER, ResultBuilder};
+use super::staged_data::StagedData;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
+use crate::store::txn::cross_shard::KeyOwnership;
+use crate::store::watch::change_capture::ChangeCapture;
 use crate::store::watch::change_log::change;
-use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
     "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
@@ -70,11 +74,21 @@ enum RedisStatus {
     KeyInaccessible,
 }
 
-impl Executor<'_> {
+pub(super) struct RedisExecutor<'b, 'a> {
+    pub data: &'b mut StagedData<'a>,
+    pub ranges: &'b RangeScanner<'a>,
+    pub ownership: KeyOwnership<'b>,
+    pub changes: &'b mut ChangeCapture<'a>,
+    pub results: &'b mut ResultBuilder,
+    /// An upper bound of the Unix time at the current record, or zero if none is known.
+    pub unix_time: u64,
+}
+
+impl RedisExecutor<'_, '_> {
     /// Executes a Redis request, and consumes its sub-commands from `sub_commands`. They name the
     /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
     /// `command.key` is any one key of the request, and is used for routing.
-    pub(in crate::store) fn execute_redis(
+    pub fn execute(
         &mut self,
         command: &Command<'_>,
         sub_commands: &mut Commands<'_>,
@@ -84,12 +98,12 @@ impl Executor<'_> {
         let watched: Vec<_> = sub_commands
             .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
             .collect();
-        self.budget.begin_redis_request();
-        if let Some(rejection) = self.budget.rejection() {
-            self.result_builder.push_outcome(rejection);
+        self.data.budget.begin_redis_request();
+        if let Some(rejection) = self.data.budget.rejection() {
+            self.results.push_outcome(rejection);
             return Ok(());
         }
-        let savepoint = self.apply_batch.data_and_timers_savepoint();
+        let savepoint = self.data.savepoint();
         // `command.value` is an encoded list: the readable and the writable ACL scope, if any, and
         // then the Redis commands.
         let mut list = list_items(command.value);
@@ -103,7 +117,9 @@ impl Executor<'_> {
             received_at_ms => received_at_ms,
         };
         let mut key_access = ExecutorKeyAccess {
-            executor: self,
+            data: self.data,
+            ranges: self.ranges,
+            ownership: self.ownership,
             readable: next_acl_scope(),
             writable: next_acl_scope(),
             revision,
@@ -128,10 +144,10 @@ impl Executor<'_> {
             ..
         } = key_access;
         store_error.map_or(Ok(()), Err)?;
-        let cost = self.budget.end_redis_request();
+        let cost = self.data.budget.end_redis_request();
         let (status, bytes) = match result {
             Ok(result) => {
-                let key_range = &self.context.descriptor.key_range;
+                let key_range = self.data.key_range;
                 // Pub/sub messages reach subscribers as events in the change log, the stream that
                 // serves watches. Each event needs some key in this shard's range.
                 const LOWEST_VALID_KEY: &[u8] = &[0];
@@ -141,16 +157,17 @@ impl Executor<'_> {
                     key_range.start.as_slice().max(LOWEST_VALID_KEY)
                 };
                 for message in messages {
-                    self.emit_event(change::MESSAGE, revision, key, &message);
+                    self.changes
+                        .emit_event(change::MESSAGE, revision, key, &message);
                 }
                 result
             }
             Err(reason) => {
-                self.apply_batch.undo_data_and_timers(savepoint);
+                self.data.undo(savepoint);
                 // A request that was limited by the earlier ones of its record may succeed later.
-                let rejection = self.budget.rejection();
+                let rejection = self.data.budget.rejection();
                 if let Some(rejection) = rejection.filter(|outcome| outcome.status == RETRY_LATER) {
-                    self.result_builder.push_outcome(rejection);
+                    self.results.push_outcome(rejection);
                     return Ok(());
                 }
                 inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
@@ -158,10 +175,9 @@ impl Executor<'_> {
                 })
             }
         };
-        self.result_builder
-            .push_entry(Some((status as u64, &bytes)));
+        self.results.push_entry(Some((status as u64, &bytes)));
         // The node that received the request charges this work to its user.
-        self.result_builder.set_last_number(cost as i64);
+        self.results.set_last_number(cost as i64);
         Ok(())
     }
 }
@@ -223,7 +239,9 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
 struct ExecutorKeyAccess<'b, 'a> {
-    executor: &'b mut Executor<'a>,
+    data: &'b mut StagedData<'a>,
+    ranges: &'b RangeScanner<'a>,
+    ownership: KeyOwnership<'b>,
     readable: AclScope<'b>,
     writable: AclScope<'b>,
     revision: u64,
@@ -239,18 +257,18 @@ struct ExecutorKeyAccess<'b, 'a> {
 }
 
 impl<'a> ExecutorKeyAccess<'_, 'a> {
-    fn with_executor<T>(
+    fn with_data<T>(
         &mut self,
-        action: impl FnOnce(&mut Executor<'a>) -> Result<T, StoreError>,
+        action: impl FnOnce(&mut StagedData<'a>) -> Result<T, StoreError>,
     ) -> RedisResult<T> {
-        action(self.executor).map_err(|error| {
+        action(self.data).map_err(|error| {
             self.store_error = Some(error);
             ABORT_WITH_STORED_REASON
         })
     }
 
     fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
-        if self.executor.can_access(key) {
+        if self.ownership.can_access(self.data, key) {
             return Ok(());
         }
         self.inaccessible_key = Some(key.to_vec());
@@ -259,21 +277,22 @@ impl<'a> ExecutorKeyAccess<'_, 'a> {
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
     fn label_last_write(&mut self, event: Event) {
-        self.executor.apply_batch.overlay.last_write().cause = event as u8;
+        self.data.overlay.last_write().cause = event as u8;
     }
 }
 
 impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
-        self.executor.clock.ttl_time()
+        self.data.clock.ttl_time()
     }
 
     /// Each shard has its own TTL time. Converts `time` from this shard's clock to that of the
     /// shard that owns `key`. The two differ only if the owner is a participant in a cross-shard
     /// transaction.
     fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
-        self.executor.to_participant_time(key, time)
+        self.ownership
+            .to_participant_time(self.data.clock, key, time)
     }
 
     fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
@@ -283,16 +302,14 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         }
         self.readable.check(key)?;
         self.require_accessible(key)?;
-        let current = self.with_executor(|executor| executor.current(key))?;
-        let entry = current
-            .stored(&self.executor.apply_batch.overlay)
-            .map(|stored| Entry {
-                value: stored.bytes.to_vec(),
-                revision: stored.revision,
-                expires: (stored.expires_at != NEVER)
-                    .then(|| self.executor.clock.deadline(stored.expires_at)),
-            });
-        self.executor
+        let current = self.with_data(|data| data.current(key))?;
+        let entry = current.stored(self.data.overlay).map(|stored| Entry {
+            value: stored.bytes.to_vec(),
+            revision: stored.revision,
+            expires: (stored.expires_at != NEVER)
+                .then(|| self.data.clock.deadline(stored.expires_at)),
+        });
+        self.data
             .budget
             .charge(entry.as_ref().map_or(0, |entry| entry.value.len()));
         Ok(entry)
@@ -305,7 +322,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         let end = last_incrementable.map_or(Vec::new(), |index| {
             [&prefix[..index], &[prefix[index] + 1]].concat()
         });
-        let key_range = &self.executor.context.descriptor.key_range;
+        let key_range = self.data.key_range;
         // Abort unless this shard has all keys with the prefix. A `system` range has only cluster
         // metadata.
         if key_range.system || !key_range.covers(prefix, &end) {
@@ -318,7 +335,7 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         }
         // A cross-shard transaction that has locked keys in the range may still create or delete
         // them. `u64::MAX` considers all such locks, however recent.
-        let txn_locks = &self.executor.apply_batch.txn_locks;
+        let txn_locks = self.ownership.txn_locks;
         if txn_locks.blocks_range(prefix, &end, /* revision */ u64::MAX) {
             return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
@@ -326,18 +343,19 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         }
         // Abort if the budget rejects the scan: this log entry has done too many scans or too much
         // work.
-        if self.executor.budget.begin_range_scan().is_some() {
+        if self.data.budget.begin_range_scan().is_some() {
             return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
             ));
         }
-        self.with_executor(|executor| {
-            executor.list_keys(
-                prefix, &end, /* limit */ None, /* from_end */ false,
+        let ranges = self.ranges;
+        self.with_data(|data| {
+            ranges.list_keys(
+                data, prefix, &end, /* limit */ None, /* from_end */ false,
             )
         })?
         .map(|listing| listing.keys)
-        .ok_or_else(|| match self.executor.budget.rejection() {
+        .ok_or_else(|| match self.data.budget.rejection() {
             Some(_) => BUDGET_EXCEEDED,
             None => TOO_MANY_KEYS,
         })
@@ -353,11 +371,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
         self.writable.check(key)?;
         self.require_accessible(key)?;
         self.charge(KEY_COST + key.len() + value.len())?;
-        self.executor
-            .apply_batch
-            .overlay
-            .put(key, self.revision, value);
-        self.executor
+        self.data.overlay.put(key, self.revision, value);
+        self.data
             .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
         self.label_last_write(event);
         Ok(())
@@ -365,16 +380,14 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
-        self.executor.apply_batch.overlay.delete(key, self.revision);
+        self.data.overlay.delete(key, self.revision);
         self.label_last_write(event);
         Ok(())
     }
 
     fn set_expiry(&mut self, key: &[u8], expires_at: Option<u64>, event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
-        if self
-            .with_executor(|executor| executor.update_expiry(key, expires_at.unwrap_or(NEVER)))?
-        {
+        if self.with_data(|data| data.update_expiry(key, expires_at.unwrap_or(NEVER)))? {
             self.label_last_write(event);
         }
         Ok(())
@@ -389,9 +402,9 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
     }
 
     fn charge(&mut self, bytes: usize) -> RedisResult<()> {
-        self.executor.budget.charge_until_exceeded(bytes);
-        self.with_executor(|executor| executor.budget.check_redis_call_limit())?;
-        self.executor
+        self.data.budget.charge_until_exceeded(bytes);
+        self.with_data(|data| data.budget.check_redis_call_limit())?;
+        self.data
             .budget
             .rejection()
             .map_or(Ok(()), |_| Err(BUDGET_EXCEEDED))

@@ -37,21 +37,21 @@ const REPLY_HEADER_BYTES: usize = 128;
 /// The status and numeric result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct Outcome {
-    pub(in crate::store) status: u8,
-    pub(in crate::store) number: i64,
+    pub status: u8,
+    pub number: i64,
 }
 
 impl Outcome {
-    pub(in crate::store) const DONE: Outcome = Outcome {
+    pub const DONE: Outcome = Outcome {
         status: OK,
         number: 0,
     };
 
-    pub(in crate::store) fn number(number: i64) -> Outcome {
+    pub fn number(number: i64) -> Outcome {
         Outcome { status: OK, number }
     }
 
-    pub(in crate::store) fn rejected(status: u8) -> Outcome {
+    pub fn rejected(status: u8) -> Outcome {
         Outcome { status, number: 0 }
     }
 }
@@ -73,18 +73,13 @@ pub(in crate::store) struct ResultBuilder {
 }
 
 impl ResultBuilder {
-    pub(in crate::store) fn begin_record(&mut self) {
+    pub fn begin_record(&mut self) {
         self.returned_value_bytes = [0; 2];
     }
 
     /// Starts a batch that produces at most `results_max` results: one for each command, and for
     /// each condition or operation within a transaction.
-    pub(in crate::store) fn begin_batch(
-        &mut self,
-        is_enabled: bool,
-        has_session: bool,
-        results_max: usize,
-    ) {
+    pub fn begin_batch(&mut self, is_enabled: bool, has_session: bool, results_max: usize) {
         self.is_enabled = is_enabled;
         self.has_session = has_session;
         self.results.clear();
@@ -92,15 +87,15 @@ impl ResultBuilder {
         self.data_bytes_max = REPLY_BYTES_MAX - REPLY_HEADER_BYTES - results_max * RESULT_BYTES;
     }
 
-    pub(in crate::store) fn results(&self) -> &[u8] {
+    pub fn results(&self) -> &[u8] {
         &self.results
     }
 
-    pub(in crate::store) fn data(&self) -> &[u8] {
+    pub fn data(&self) -> &[u8] {
         &self.data
     }
 
-    pub(in crate::store) fn push_outcome(&mut self, outcome: Outcome) {
+    pub fn push_outcome(&mut self, outcome: Outcome) {
         if self.is_enabled {
             let (flags, count, value_length, revision) = (0, 0, 0, 0);
             self.push(
@@ -116,12 +111,12 @@ impl ResultBuilder {
 
     /// Adds a successful result that carries a revision and a value, such as the entry that a put
     /// replaced.
-    pub(in crate::store) fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
+    pub fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
         self.push_entry_result(OK, /* flags */ 0, /* count */ 0, entry);
     }
 
     /// Sets the `number` of the last result, which is its last field.
-    pub(in crate::store) fn set_last_number(&mut self, number: i64) {
+    pub fn set_last_number(&mut self, number: i64) {
         if let Some(field) = self.results.last_chunk_mut() {
             *field = number.to_le_bytes();
         }
@@ -129,24 +124,20 @@ impl ResultBuilder {
 
     /// Adds a placeholder result for a transaction, and returns its offset for
     /// `finish_transaction`.
-    pub(in crate::store) fn begin_transaction(&mut self) -> usize {
+    pub fn begin_transaction(&mut self) -> usize {
         let offset = self.results.len();
         self.push_outcome(Outcome::DONE);
         offset
     }
 
-    pub(in crate::store) fn push_failed_condition(
-        &mut self,
-        condition_index: u16,
-        entry: Option<(u64, &[u8])>,
-    ) {
+    pub fn push_failed_condition(&mut self, condition_index: u16, entry: Option<(u64, &[u8])>) {
         self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
     }
 
     /// Removes the failed conditions of the transaction at `offset`. Used if the transaction hits
     /// the limit on work before all its conditions are checked, which leaves the list incomplete.
     /// `data_length` is the length that `data` had when the transaction began.
-    pub(in crate::store) fn discard_conditions(&mut self, offset: usize, data_length: usize) {
+    pub fn discard_conditions(&mut self, offset: usize, data_length: usize) {
         if self.is_enabled {
             self.results.truncate(offset + RESULT_BYTES);
             self.data.truncate(data_length);
@@ -155,12 +146,7 @@ impl ResultBuilder {
 
     /// Fills in the `status`, `count` and `number` of the placeholder at `offset` (see `push` for
     /// the layout).
-    pub(in crate::store) fn finish_transaction(
-        &mut self,
-        offset: usize,
-        failed_count: u16,
-        outcome: Outcome,
-    ) {
+    pub fn finish_transaction(&mut self, offset: usize, failed_count: u16, outcome: Outcome) {
         if self.is_enabled {
             self.results[offset] = outcome.status;
             self.results[offset + 2..offset + 4].copy_from_slice(&failed_count.to_le_bytes());

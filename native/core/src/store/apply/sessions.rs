@@ -15,12 +15,9 @@ use std::hash::Hasher;
 #[allow(deprecated)]
 use std::hash::SipHasher;
 
-use rocksdb::ReadOptions;
-
-use super::staged_sessions::StagedSession;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, group_prefix};
+use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, tagged_row_range};
 use crate::store::keyed_hash::KeyedHashMap;
 
 /// The format version and the field sizes of a stored session. See `encode_session` for the layout.
@@ -42,25 +39,46 @@ pub(in crate::store) enum ResultLocation {
 /// An applied batch whose response the client has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::store) struct AppliedBatch {
-    pub(in crate::store) first_revision: u64,
+    pub first_revision: u64,
     /// The number of commands.
-    pub(in crate::store) count: u32,
-    pub(in crate::store) location: ResultLocation,
+    pub count: u32,
+    pub location: ResultLocation,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Session {
-    pub(in crate::store) secret_hash: u64,
+    pub secret_hash: u64,
     /// The sequence number of the last applied batch. The client numbers a session's batches
     /// consecutively.
-    pub(in crate::store) sequence: u64,
+    pub sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
-    pub(in crate::store) acknowledged: u64,
+    pub acknowledged: u64,
     /// The LRU timestamp: the first revision of the session's latest batch. Even a retried batch
     /// uses up new revisions, so no two sessions have the same value.
-    pub(in crate::store) last_used: u64,
+    pub last_used: u64,
     /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
-    pub(in crate::store) window: VecDeque<AppliedBatch>,
+    pub window: VecDeque<AppliedBatch>,
+}
+
+/// The new state of a session that the apply batch has used.
+pub(in crate::store) struct StagedSession {
+    pub id: u64,
+    /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
+    pub last_changed_in_call: u64,
+    pub secret_hash: u64,
+    pub evicted: bool,
+    /// The sequence number of the last applied batch.
+    pub sequence: u64,
+    /// The client has received the results of all batches up to this sequence number.
+    pub acknowledged: u64,
+    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
+    /// the commands of a group.
+    pub last_used: u64,
+    /// The batches applied after those that the `SessionTable` has for this session.
+    pub added: Vec<AppliedBatch>,
+    /// The results of the added batches by sequence number, in the format of
+    /// `encode_stored_results`.
+    pub results: Vec<(u64, Vec<u8>)>,
 }
 
 /// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, under the fixed key
@@ -77,16 +95,13 @@ pub(in crate::store) fn hash_secret(secret: u64) -> u64 {
 impl Session {
     /// Returns the applied, unacknowledged batch with this sequence number. Panics if there is
     /// none.
-    pub(in crate::store) fn applied_batch(&self, sequence: u64) -> AppliedBatch {
+    pub fn applied_batch(&self, sequence: u64) -> AppliedBatch {
         self.window[(sequence - self.acknowledged - 1) as usize]
     }
 
     /// Returns the sequence numbers, up to `last`, of the unacknowledged batches whose results are
     /// in RocksDB.
-    pub(in crate::store) fn stored_sequences_up_to(
-        &self,
-        last: u64,
-    ) -> impl Iterator<Item = u64> + use<'_> {
+    pub fn stored_sequences_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
         let sequences = self.acknowledged + 1..=last.min(self.sequence);
         sequences
             .filter(|&sequence| self.applied_batch(sequence).location == ResultLocation::Stored)
@@ -95,25 +110,17 @@ impl Session {
 
 #[derive(Default)]
 pub(in crate::store) struct SessionTable {
-    pub(in crate::store) sessions: KeyedHashMap<u64, Session>,
+    pub sessions: KeyedHashMap<u64, Session>,
     /// Maps `last_used` to the session id. The least recently used session is evicted when the
     /// table is full.
-    pub(in crate::store) by_last_used: BTreeMap<u64, u64>,
+    pub by_last_used: BTreeMap<u64, u64>,
 }
 
 impl SessionTable {
     /// Loads the sessions of the group whose RocksDB keys have the numeric prefix `keyspace`.
-    pub(in crate::store) fn load(
-        database: &Database,
-        keyspace: u32,
-    ) -> Result<SessionTable, StoreError> {
-        let prefix = group_prefix(keyspace);
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound([&prefix[..], &[SESSION_ROW_TAG]].concat());
-        options.set_iterate_upper_bound([&prefix[..], &[SESSION_ROW_TAG + 1]].concat());
-        let mut rows = database.db.raw_iterator_opt(options);
+    pub fn load(database: &Database, keyspace: u32) -> Result<SessionTable, StoreError> {
+        let mut rows = database.rows(tagged_row_range(keyspace, SESSION_ROW_TAG));
         let mut table = SessionTable::default();
-        rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
             // The key consists of the prefix, one tag byte and the 8-byte session id.
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
@@ -137,7 +144,7 @@ impl SessionTable {
 
     /// Merges the *staged* sessions, those that have changed since the previous RocksDB write, into
     /// this in-memory table. Called just before the next write.
-    pub(in crate::store) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
+    pub fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
         for staged in staged_sessions {
             if let Some(old) = self.sessions.get(&staged.id) {
                 self.by_last_used.remove(&old.last_used);

@@ -7,7 +7,7 @@
 
 use super::results::ResultBuilder;
 use super::sessions::{
-    AppliedBatch, ResultLocation, Session, SessionTable, encode_session, hash_secret,
+    AppliedBatch, ResultLocation, Session, SessionTable, StagedSession, encode_session, hash_secret,
 };
 use crate::command::BatchView;
 use crate::command::limits::SESSION_RESULT_BYTES_MAX;
@@ -15,27 +15,6 @@ use crate::store::StoreError;
 use crate::store::db::keys::{group_prefix, session_result_key, session_row_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::KeyedHashMap;
-
-/// The new state of a session that the apply batch has used.
-pub(in crate::store) struct StagedSession {
-    pub(in crate::store) id: u64,
-    /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
-    last_changed_in_call: u64,
-    pub(in crate::store) secret_hash: u64,
-    pub(in crate::store) evicted: bool,
-    /// The sequence number of the last applied batch.
-    pub(in crate::store) sequence: u64,
-    /// The client has received the results of all batches up to this sequence number.
-    pub(in crate::store) acknowledged: u64,
-    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
-    /// the commands of a group.
-    pub(in crate::store) last_used: u64,
-    /// The batches applied after those that the `SessionTable` has for this session.
-    pub(in crate::store) added: Vec<AppliedBatch>,
-    /// The results of the added batches by sequence number, in the format of
-    /// `encode_stored_results`.
-    results: Vec<(u64, Vec<u8>)>,
-}
 
 /// The decision on a client batch that belongs to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +72,7 @@ struct SavedSession {
 }
 
 impl StagedSessions {
-    pub(in crate::store) fn new(table: &SessionTable) -> StagedSessions {
+    pub fn new(table: &SessionTable) -> StagedSessions {
         StagedSessions {
             live_count: table.sessions.len(),
             ..StagedSessions::default()
@@ -102,12 +81,12 @@ impl StagedSessions {
 
     /// Returns the number of sessions that are not evicted, including those that are only in the
     /// table.
-    pub(in crate::store) fn live_count(&self) -> usize {
+    pub fn live_count(&self) -> usize {
         self.live_count
     }
 
     /// Starts a new call, whose changes `undo` can revert.
-    pub(in crate::store) fn begin(&mut self) {
+    pub fn begin(&mut self) {
         self.undo_log.call_number += 1;
         self.undo_log.staged_count = self.staged.len();
         self.undo_log.live_count = self.live_count;
@@ -116,7 +95,7 @@ impl StagedSessions {
     }
 
     /// Reverts all changes since `begin`.
-    pub(in crate::store) fn undo(&mut self) {
+    pub fn undo(&mut self) {
         for session in self.staged.drain(self.undo_log.staged_count..) {
             self.by_id.remove(&session.id);
         }
@@ -158,13 +137,7 @@ impl StagedSessions {
     /// All replicas must evict the same session, although they write to RocksDB at different times
     /// and so have different sessions staged. They do, because `evict` always finds the lowest
     /// `last_used`, which depends only on the log.
-    pub(in crate::store) fn register(
-        &mut self,
-        table: &SessionTable,
-        sessions_max: usize,
-        id: u64,
-        secret: u64,
-    ) {
+    pub fn register(&mut self, table: &SessionTable, sessions_max: usize, id: u64, secret: u64) {
         while self.live_count >= sessions_max {
             self.evict(table);
         }
@@ -255,7 +228,7 @@ impl StagedSessions {
     /// `rejection_status` returns a status if the batch's keys are locked or in another shard. It
     /// is called last, so a duplicate is reported as applied even if its keys have since moved or
     /// been locked.
-    pub(in crate::store) fn admit(
+    pub fn admit(
         &mut self,
         table: &SessionTable,
         batch: &BatchView<'_>,
@@ -293,7 +266,7 @@ impl StagedSessions {
     }
 
     /// Records the results of a batch that `admit` accepted.
-    pub(in crate::store) fn record_applied(
+    pub fn record_applied(
         &mut self,
         batch: &BatchView<'_>,
         first_revision: u64,
@@ -323,7 +296,7 @@ impl StagedSessions {
 
     /// Returns the batch's results if this apply batch produced them. Otherwise they are in
     /// RocksDB.
-    pub(in crate::store) fn staged_results(&self, batch: &BatchView<'_>) -> Option<&[u8]> {
+    pub fn staged_results(&self, batch: &BatchView<'_>) -> Option<&[u8]> {
         let session = &self.staged[*self.by_id.get(&batch.session)? as usize];
         session
             .results
@@ -335,7 +308,7 @@ impl StagedSessions {
     /// Called when the apply batch ends, just before it is written. Adds the staged sessions and
     /// their stored results to `write_batch`, under the RocksDB key prefix `keyspace`. Then merges
     /// the sessions into `table`.
-    pub(in crate::store) fn close(
+    pub fn close(
         mut self,
         table: &mut SessionTable,
         keyspace: u32,

@@ -6,43 +6,43 @@
 //! needed earlier, so this row is stored with group 1's internal rows, under the RocksDB key prefix
 //! `group_keyspace`. A split never moves it, and ordinary range scans and watches do not see it.
 
-use super::executor::Executor;
+use super::overlay::Overlay;
 use super::results::Outcome;
+use super::staged_data::StagedData;
 use crate::command::Command;
 use crate::store::StoreError;
-use crate::store::db::keys::{StoredValue, USERS_KEY, group_prefix};
+use crate::store::db::keys::{USERS_KEY, group_prefix};
+use crate::store::db::value::StoredValue;
 use crate::store::encode::ScanPageWriter;
 use crate::store::read::read_snapshot::ReadSnapshot;
 
-impl Executor<'_> {
-    /// A compare-and-set: replaces the row with `command.value` if the row still has the revision
-    /// that the command expects. An absent row has revision 0. The result is 1 if the row was
-    /// replaced, and 0 otherwise.
-    pub(in crate::store) fn replace_users(
-        &mut self,
-        command: &Command<'_>,
-        revision: u64,
-    ) -> Result<Outcome, StoreError> {
-        // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
-        if let Some(rejection) = self.budget.rejection() {
-            return Ok(rejection);
-        }
-        // Prefer the latest write in `apply_batch.users`, the in-memory overlay of writes that are
-        // not in RocksDB yet. `fetch` locates the row, and `entry` reads it.
-        let overlay_position = self.apply_batch.users.find(USERS_KEY);
-        let prefix = group_prefix(self.context.descriptor.group_keyspace.id());
-        let current = self.fetch(overlay_position, prefix, USERS_KEY)?;
-        let (current_revision, value) = current.entry(&self.apply_batch.users).unwrap_or_default();
-        self.budget.charge(value.len());
-        let expected_revision = command.number as u64;
-        let is_expected = current_revision == expected_revision;
-        if is_expected {
-            self.apply_batch
-                .users
-                .put(USERS_KEY, revision, command.value);
-        }
-        Ok(Outcome::number(is_expected.into()))
+/// A compare-and-set: replaces the row with `command.value` if the row still has the revision
+/// that the command expects. An absent row has revision 0. The result is 1 if the row was
+/// replaced, and 0 otherwise.
+pub(in crate::store) fn replace_users(
+    data: &mut StagedData<'_>,
+    users: &mut Overlay,
+    group_keyspace: u32,
+    command: &Command<'_>,
+    revision: u64,
+) -> Result<Outcome, StoreError> {
+    // Reject the command if this log entry has used up its limit on work (see `cost.rs`).
+    if let Some(rejection) = data.budget.rejection() {
+        return Ok(rejection);
     }
+    // Prefer the latest write in `users`, the in-memory overlay of writes that are
+    // not in RocksDB yet. `fetch` locates the row, and `entry` reads it.
+    let overlay_position = users.find(USERS_KEY);
+    let prefix = group_prefix(group_keyspace);
+    let current = data.fetch(overlay_position, prefix, USERS_KEY)?;
+    let (current_revision, value) = current.entry(users).unwrap_or_default();
+    data.budget.charge(value.len());
+    let expected_revision = command.number as u64;
+    let is_expected = current_revision == expected_revision;
+    if is_expected {
+        users.put(USERS_KEY, revision, command.value);
+    }
+    Ok(Outcome::number(is_expected.into()))
 }
 
 /// Answers a scan that explicitly asks for the users row. The page is empty if there is no row.

@@ -13,12 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rocksdb::CompactionDecision;
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::properties::num_files_at_level;
-
-use super::database::Database;
+use rocksdb::{CompactionDecision, DB};
 
 /// The numbers of level-0 files at which RocksDB starts a compaction, slows writes down, and stops
 /// writes.
@@ -45,14 +43,14 @@ pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
 impl CompactionUrgency {
     /// Recomputes the flag from the number of level-0 files, and sets it if that number is
     /// unavailable. Takes a few microseconds.
-    pub(in crate::store) fn update(&self, database: &Database) {
-        let files = database.db.property_value(num_files_at_level(0));
+    pub fn update(&self, db: &DB) {
+        let files = db.property_value(num_files_at_level(0));
         let files = files.ok().flatten().and_then(|text| text.parse().ok());
         let is_urgent = files.is_none_or(|files: i32| files >= L0_UNTHROTTLE_TRIGGER);
         self.0.store(is_urgent, Ordering::Relaxed);
     }
 
-    pub(in crate::store) fn filter_factory(&self) -> ThrottleFilterFactory {
+    pub fn filter_factory(&self) -> ThrottleFilterFactory {
         ThrottleFilterFactory(self.clone())
     }
 }

@@ -5,19 +5,17 @@
 use std::path::Path;
 
 use rocksdb::{
-    ColumnFamilyDescriptor, DB, DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, ErrorKind,
-    FlushOptions, PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions,
-    properties,
+    ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator, DEFAULT_COLUMN_FAMILY_NAME,
+    ErrorKind, FlushOptions, PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch,
+    WriteOptions, properties,
 };
 
 use super::compaction_throttle::CompactionUrgency;
 use super::keys::{
-    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, group_prefix, keyspace_begin, keyspace_end,
-    session_result_key, state_key,
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, RowRange, keyspace_begin, keyspace_end,
 };
 use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
 use super::write_batch::WriteBatchBuilder;
-use crate::store::shard::group_state::GroupState;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
@@ -36,15 +34,15 @@ const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 const MEMORY_L0_FILES_MAX: usize = 4;
 
 pub(in crate::store) struct Database {
-    pub(in crate::store) db: DB,
+    pub db: DB,
     /// A shared flag that, while set, lifts the rate limit on compactions.
-    pub(in crate::store) compaction_urgency: CompactionUrgency,
+    pub compaction_urgency: CompactionUrgency,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
-    pub(in crate::store) disk_options: ReadOptions,
+    pub disk_options: ReadOptions,
     /// Options for reads from the memtables and the block cache only.
-    pub(in crate::store) cache_only_options: ReadOptions,
+    pub cache_only_options: ReadOptions,
     /// Options for reads that skip the memtables, and so see what would survive a crash.
     flushed_only_options: ReadOptions,
     /// The in-memory file system of tests and the simulator. `None` on a real disk.
@@ -52,7 +50,7 @@ pub(in crate::store) struct Database {
 }
 
 impl Database {
-    pub(in crate::store) fn open(
+    pub fn open(
         path: &Path,
         identity: &[u8],
         options: &StoreOptions,
@@ -121,11 +119,7 @@ impl Database {
 
     /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
     /// delay the write (a write stall).
-    pub(in crate::store) fn write(
-        &self,
-        batch: WriteBatch,
-        no_slowdown: bool,
-    ) -> Result<(), StoreError> {
+    pub fn write(&self, batch: WriteBatch, no_slowdown: bool) -> Result<(), StoreError> {
         if self
             .memory_disk
             .as_ref()
@@ -151,7 +145,7 @@ impl Database {
 
     /// Reads one value. Fails with `Busy` if `options` allow only cached reads and the value is not
     /// cached.
-    pub(in crate::store) fn get(
+    pub fn get(
         &self,
         key: &[u8],
         options: &ReadOptions,
@@ -162,39 +156,25 @@ impl Database {
         }
     }
 
-    pub(in crate::store) fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+    /// Returns an iterator over the current rows of a range, positioned at the first one.
+    pub fn rows(&self, (from, end): RowRange) -> DBRawIterator<'_> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
         let mut rows = self.db.raw_iterator_opt(options);
         rows.seek_to_first();
+        rows
+    }
+
+    pub fn has_rows(&self, from: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+        let rows = self.rows((from.to_vec(), end.to_vec()));
         rows.status()?;
         Ok(rows.valid())
     }
 
-    /// Reads the stored results of a client's command batch, in order to answer a retry of that
-    /// batch. `session_id` and `sequence` identify the batch. `keyspace` is the numeric key prefix
-    /// under which the Raft group stores its sessions.
-    pub(in crate::store) fn session_result(
-        &self,
-        keyspace: u32,
-        session_id: u64,
-        sequence: u64,
-        options: &ReadOptions,
-    ) -> Result<DBPinnableSlice<'_>, StoreError> {
-        let key = [
-            &group_prefix(keyspace)[..],
-            &session_result_key(session_id, sequence),
-        ]
-        .concat();
-        self.get(&key, options)?.ok_or_else(|| {
-            StoreError::corrupted("the stored results of a session's batch are missing")
-        })
-    }
-
     /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
     /// since the last flush.
-    pub(in crate::store) fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
+    pub fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
         if let Some(memory_disk) = &self.memory_disk {
             if memory_disk.should_fail_flush() {
                 return Err(injected_io_error());
@@ -259,7 +239,7 @@ impl Database {
         self.int_property(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
     }
 
-    pub(in crate::store) fn unflushed_bytes(&self) -> u64 {
+    pub fn unflushed_bytes(&self) -> u64 {
         // An empty memtable still reports a nonzero size.
         match self.int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
             0 => 0,
@@ -268,27 +248,19 @@ impl Database {
     }
 
     /// Returns RocksDB's super version number, which changes with each flush. The call is cheap.
-    pub(in crate::store) fn super_version(&self) -> u64 {
+    pub fn super_version(&self) -> u64 {
         self.int_property(properties::CURRENT_SUPER_VERSION_NUMBER)
     }
 
-    fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
+    /// Returns an integer property of RocksDB, or zero if it is unavailable.
+    pub(super) fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
-    }
-
-    /// Returns the applied index that the Raft group would have after a crash.
-    pub(in crate::store) fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
-        let key = [&METADATA_PREFIX[..], &state_key(group)].concat();
-        match self.db.get_pinned_opt(key, &self.flushed_only_options)? {
-            None => Ok(0),
-            Some(value) => Ok(GroupState::decode(&value)?.applied.index),
-        }
     }
 
     /// Deletes all rows of a keyspace (a numeric key prefix), and removes its SST files
     /// immediately. The keyspace must have no readers. Returns true if the caller should flush to
     /// reclaim disk space (see `delete_rows`).
-    pub(in crate::store) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
+    pub fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
         let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
         self.delete_rows(&begin, &end)
@@ -300,13 +272,8 @@ impl Database {
     /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one. A
     /// run of `DELETIONS_WINDOW` point deletions does, once it is flushed (see `options.rs`). For a
     /// large range, this method therefore also deletes that many dummy keys inside the range.
-    pub(in crate::store) fn delete_rows(
-        &self,
-        begin: &[u8],
-        end: &[u8],
-    ) -> Result<bool, StoreError> {
-        let mut batch = WriteBatchBuilder::default();
-        batch.start();
+    pub fn delete_rows(&self, begin: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+        let mut batch = WriteBatchBuilder::started();
         batch.delete_range(begin, end);
         let prefix = begin.first_chunk().expect("every row key has a prefix");
         let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
@@ -325,9 +292,14 @@ impl Database {
     }
 
     /// Returns the approximate size on disk of the rows in `[begin, end)`.
-    pub(in crate::store) fn disk_bytes_in_range(&self, begin: &[u8], end: &[u8]) -> u64 {
+    pub fn disk_bytes_in_range(&self, begin: &[u8], end: &[u8]) -> u64 {
         let sizes = self.db.get_approximate_sizes(&[Range::new(begin, end)]);
         sizes.first().copied().unwrap_or(0)
+    }
+
+    /// Reads a row as it would be after a crash.
+    pub(super) fn get_flushed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.db.get_opt(key, &self.flushed_only_options)?)
     }
 }
 

@@ -3,17 +3,49 @@
 //! its Raft log must not be compacted past it. RocksDB flushes when a memtable is full, and the
 //! storage engine (`crate::engine`) flushes before it compacts the log.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use crate::store::{Store, StoreError};
+use super::database::Database;
+use super::keys::{METADATA_PREFIX, state_key};
+use super::write_batch::WriteBatchBuilder;
+use crate::store::StoreError;
+use crate::store::shard::group_state::GroupState;
+use crate::store::shard::published::PublishedGroups;
 
 /// The number of tombstones in the memtables that justifies a flush. A scan takes about 5 ms to
 /// skip this many.
 const DELETIONS_MAX: u32 = 32 * 1024;
 
-impl Store {
-    /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
-    /// so do not call it on the Node.js event loop thread.
+pub(in crate::store) struct Flusher {
+    database: Arc<Database>,
+    published: Arc<PublishedGroups>,
+    deletions_since_flush: AtomicU32,
+    bytes_since_flush: AtomicU64,
+    /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
+    /// changes the number, so it shows whether there has been a flush since then.
+    checked_super_version: AtomicU64,
+}
+
+impl Flusher {
+    pub fn new(database: Arc<Database>, published: Arc<PublishedGroups>) -> Flusher {
+        Flusher {
+            database,
+            published,
+            deletions_since_flush: AtomicU32::new(0),
+            bytes_since_flush: AtomicU64::new(0),
+            checked_super_version: AtomicU64::new(0),
+        }
+    }
+
+    /// Adds a write to the counters by which the caller decides when to flush.
+    pub fn count_write(&self, batch: &WriteBatchBuilder) {
+        self.deletions_since_flush
+            .fetch_add(batch.deletions(), Ordering::Relaxed);
+        self.bytes_since_flush
+            .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+    }
+
     pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
         // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
@@ -27,7 +59,7 @@ impl Store {
 
     /// Reads the flushed indexes from the table files, and copies them into `published`, the
     /// in-memory group state that readers see.
-    pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
+    pub fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
         let groups: Vec<u32> = self
             .published
             .lock()
@@ -36,7 +68,7 @@ impl Store {
             .copied()
             .collect();
         for group in groups {
-            let flushed = self.database.flushed_index(group)?;
+            let flushed = self.flushed_index(group)?;
             let mut published = self.published.lock();
             let Some(published_group) = published.groups.get_mut(&group) else {
                 continue; // removed concurrently
@@ -49,42 +81,40 @@ impl Store {
         Ok(())
     }
 
-    /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
-    /// memtables, and compactions drop tombstones only from table files.
     pub fn has_many_deletions(&self) -> bool {
         self.deletions_since_flush.load(Ordering::Relaxed) >= DELETIONS_MAX
     }
 
-    /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
-    /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
-        // Replicas are compared by a hash of their data, the digest. Drop the cached one, so that
-        // the next comparison checks the rows as they are on disk.
-        *self.cached_digest.lock() = None;
         self.deletions_since_flush.store(0, Ordering::Relaxed);
         self.flush_memtables()?;
         self.reload_flushed_indexes()
     }
 
-    /// Returns the bytes written since the last explicit flush. Flushes that RocksDB starts itself
-    /// do not reset this count. The call is cheap.
     pub fn written_bytes(&self) -> u64 {
         self.bytes_since_flush.load(Ordering::Relaxed)
     }
 
-    /// Returns an upper bound on the bytes that are written but not flushed. Unlike
-    /// `written_bytes`, it also falls when RocksDB flushes by itself.
     pub fn unflushed_bytes(&self) -> u64 {
         self.written_bytes().min(self.database.unflushed_bytes())
     }
 
     /// Flushes and resets `written_bytes`, but does not update the flushed indexes.
-    pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
+    pub fn flush_memtables(&self) -> Result<(), StoreError> {
         let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
         // The flush first checks that the disk has room for `written` bytes. If it fails, these
         // bytes are still unflushed, so count them again.
         self.database.flush(written).inspect_err(|_| {
             self.bytes_since_flush.fetch_add(written, Ordering::Relaxed);
         })
+    }
+
+    /// Returns the applied index that the Raft group would have after a crash.
+    fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
+        let key = [&METADATA_PREFIX[..], &state_key(group)].concat();
+        match self.database.get_flushed(&key)? {
+            None => Ok(0),
+            Some(value) => Ok(GroupState::decode(&value)?.applied.index),
+        }
     }
 }

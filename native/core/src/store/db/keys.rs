@@ -31,31 +31,23 @@
 //!                                                for the time at which the timer is due
 //! ```
 
-use crate::command::limits;
-use crate::store::apply::sessions::is_valid_session;
-use crate::store::expiry::clock::ExpiryClock;
-use crate::store::txn::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
-use crate::store::{KeyRange, StoreError};
+use crate::store::KeyRange;
 
 pub const KEYSPACE_ID_BYTES: usize = 4;
 pub(in crate::store) const PREFIX_BYTES: usize = 5;
-const VALUE_WITHOUT_TTL: u8 = 1;
-const VALUE_WITH_TTL: u8 = 2;
-const HEADER_BYTES_WITHOUT_TTL: usize = 9;
-const HEADER_BYTES_WITH_TTL: usize = 17;
 /// The expiry time of a key without a TTL.
 pub(in crate::store) const NEVER: u64 = u64::MAX;
 
 const KIND_METADATA: u8 = 1;
-const KIND_GROUP: u8 = 2;
-const KIND_DATA: u8 = 3;
-const KIND_TIMER: u8 = 4;
+pub(in crate::store) const KIND_GROUP: u8 = 2;
+pub(in crate::store) const KIND_DATA: u8 = 3;
+pub(in crate::store) const KIND_TIMER: u8 = 4;
 
 pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
 pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
 pub(in crate::store) const USERS_KEY: &[u8] = b"users";
 pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
-const CHANGE_LOG_PAGE_TAG: u8 = b'x';
+pub(in crate::store) const CHANGE_LOG_PAGE_TAG: u8 = b'x';
 /// The size of the change log's header row, which holds its bounds: five u64 fields (see
 /// `ChangeLogHead`).
 pub(in crate::store) const CHANGE_LOG_HEAD_BYTES: usize = 40;
@@ -181,10 +173,7 @@ pub(in crate::store) fn state_key(group: u32) -> [u8; 9] {
 
 /// Returns the group id if `key` is the full key of a `GroupState`.
 pub fn parse_state_key(key: &[u8]) -> Option<u32> {
-    let group = key
-        .strip_prefix(&METADATA_PREFIX)?
-        .strip_prefix(&STATE_TAG)?;
-    Some(u32::from_be_bytes(group.try_into().ok()?))
+    group_after_tag(key, &STATE_TAG)
 }
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `LogBase`. It records where the
@@ -198,10 +187,7 @@ pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
 
 /// Returns the group id if `key` is the full key of a `LogBase`.
 pub fn parse_log_base_key(key: &[u8]) -> Option<u32> {
-    let group = key
-        .strip_prefix(&METADATA_PREFIX)?
-        .strip_prefix(&LOG_BASE_TAG)?;
-    Some(u32::from_be_bytes(group.try_into().ok()?))
+    group_after_tag(key, &LOG_BASE_TAG)
 }
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `Tombstone`.
@@ -214,10 +200,17 @@ pub(in crate::store) fn tombstone_key(group: u32) -> [u8; 11] {
 
 /// Returns the group id if `key` is the full key of a `Tombstone`.
 pub fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
-    let group = key
-        .strip_prefix(&METADATA_PREFIX)?
-        .strip_prefix(&TOMBSTONE_TAG)?;
+    group_after_tag(key, &TOMBSTONE_TAG)
+}
+
+fn group_after_tag(key: &[u8], tag: &[u8]) -> Option<u32> {
+    let group = key.strip_prefix(&METADATA_PREFIX)?.strip_prefix(tag)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
+}
+
+/// Returns the range of a group's rows whose suffix begins with `tag`.
+pub(in crate::store) fn tagged_row_range(group_keyspace: u32, tag: u8) -> RowRange {
+    row_range(group_keyspace, KIND_GROUP, &[tag], &[tag + 1])
 }
 
 /// Returns the key suffix, after `group_prefix`, of a session.
@@ -243,91 +236,6 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
     key[0] = CHANGE_LOG_PAGE_TAG;
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
-}
-
-/// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
-pub(in crate::store) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
-    match key {
-        [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
-        [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
-            session_and_sequence.len() == 16
-        }
-        [
-            KIND_GROUP,
-            IMPORTED_LOCK_TAG | PREPARED_LOCK_TAG,
-            suffix @ ..,
-        ] => is_valid_txn_lock_row(suffix, value),
-        [KIND_GROUP, CHANGE_LOG_HEAD_TAG] => value.len() == CHANGE_LOG_HEAD_BYTES,
-        [KIND_GROUP, CHANGE_LOG_PAGE_TAG, number @ ..] => {
-            // A page begins with a two-byte header.
-            number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
-        }
-        [KIND_GROUP, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
-        [KIND_DATA | KIND_TIMER, suffix @ ..] => {
-            (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
-        }
-        _ => false,
-    }
-}
-
-fn is_valid_value(row: &[u8]) -> bool {
-    StoredValue::parse(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
-}
-
-/// A client's value, with the fields of its header.
-#[derive(Clone, Copy)]
-pub struct StoredValue<'v> {
-    pub(in crate::store) revision: u64,
-    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
-    pub(in crate::store) expires_at: u64,
-    pub bytes: &'v [u8],
-}
-
-impl<'v> StoredValue<'v> {
-    #[inline]
-    pub fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
-        StoredValue::decode(row)
-            .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
-    }
-
-    /// Parses a row's value. Returns `None` if the key has expired by `clock`.
-    #[inline]
-    pub(in crate::store) fn parse_if_live(
-        row: &'v [u8],
-        clock: ExpiryClock,
-    ) -> Result<Option<StoredValue<'v>>, StoreError> {
-        Ok(Some(StoredValue::parse(row)?).filter(|stored| !clock.has_passed(stored.expires_at)))
-    }
-
-    #[inline]
-    fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
-        let (&version, rest) = row.split_first()?;
-        let (revision, rest) = split_u64(rest)?;
-        let (expires_at, bytes) = match version {
-            VALUE_WITHOUT_TTL => (NEVER, rest),
-            VALUE_WITH_TTL => split_u64(rest)?,
-            _ => return None,
-        };
-        Some(StoredValue {
-            revision,
-            expires_at,
-            bytes,
-        })
-    }
-
-    /// Returns a buffer with the encoded header, and the header's length.
-    #[inline]
-    pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
-        let (version, length) = match self.expires_at {
-            NEVER => (VALUE_WITHOUT_TTL, HEADER_BYTES_WITHOUT_TTL),
-            _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),
-        };
-        let mut header = [0; HEADER_BYTES_WITH_TTL];
-        header[0] = version;
-        header[1..9].copy_from_slice(&self.revision.to_le_bytes());
-        header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
-        (header, length)
-    }
 }
 
 /// Splits a little-endian u64 off the front of `bytes`.

@@ -12,19 +12,19 @@ use super::keys::RowRange;
 pub(in crate::store) struct Keyspace(Arc<u32>);
 
 impl Keyspace {
-    pub(in crate::store) fn id(&self) -> u32 {
+    pub fn id(&self) -> u32 {
         *self.0
     }
 }
 
 /// Rows that no group owns any more.
 pub(in crate::store) struct Garbage {
-    pub(in crate::store) keyspace: Keyspace,
+    pub keyspace: Keyspace,
     /// The range to delete, or `None` for the whole keyspace.
-    pub(in crate::store) rows: Option<RowRange>,
+    pub rows: Option<RowRange>,
     /// True if the write by which the group gave up these rows has been flushed to disk. Until
     /// then, a crash may undo that write, and the group would need the rows again.
-    pub(in crate::store) is_durably_orphaned: bool,
+    pub is_durably_orphaned: bool,
 }
 
 /// Allocates keyspace ids, and queues garbage for deletion.
@@ -37,20 +37,20 @@ pub(in crate::store) struct Keyspaces {
 
 impl Keyspaces {
     /// Registers a keyspace that was found when the store was opened.
-    pub(in crate::store) fn register_existing(&mut self, id: u32) -> Keyspace {
+    pub fn register_existing(&mut self, id: u32) -> Keyspace {
         self.last_id = self.last_id.max(id);
         Keyspace(Arc::new(id))
     }
 
     /// Returns a new, empty keyspace.
-    pub(in crate::store) fn allocate(&mut self) -> Keyspace {
+    pub fn allocate(&mut self) -> Keyspace {
         let next = self.last_id.checked_add(1);
         self.register_existing(next.expect("keyspace ids are exhausted"))
     }
 
     /// Queues rows for deletion. Queuing a whole keyspace drops any ranges of that keyspace from
     /// the queue.
-    pub(in crate::store) fn add_garbage(&mut self, garbage: Garbage) {
+    pub fn add_garbage(&mut self, garbage: Garbage) {
         if garbage.rows.is_none() {
             self.garbage
                 .retain(|queued| queued.keyspace != garbage.keyspace);
@@ -60,7 +60,7 @@ impl Keyspaces {
 
     /// Removes and returns garbage that no reader needs. If it is not yet `is_durably_orphaned`,
     /// the caller must flush before it removes any SST files.
-    pub(in crate::store) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
+    pub fn take_deletable_garbage(&mut self) -> Option<Garbage> {
         // A range can be deleted at any time, because existing RocksDB snapshots still see its
         // rows. A whole keyspace is deleted by removing its SST files, so it must wait until this
         // queue holds the only reference to it.

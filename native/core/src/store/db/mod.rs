@@ -12,4 +12,5 @@ pub(super) mod options;
 pub(super) mod orphans;
 pub(super) mod reclaim;
 pub(super) mod status;
+pub(super) mod value;
 pub(super) mod write_batch;

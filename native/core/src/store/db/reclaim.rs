@@ -13,8 +13,9 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
+
 use super::database::{Database, RECLAIM_BYTES_MIN};
-use crate::store::Store;
 
 /// The most keys in a sample.
 const SAMPLE_KEYS_MAX: usize = 64;
@@ -40,7 +41,7 @@ pub(in crate::store) struct DeletionSample {
 }
 
 impl DeletionSample {
-    pub(in crate::store) fn add(&mut self, key: &[u8]) {
+    pub fn add(&mut self, key: &[u8]) {
         if self.count.trailing_zeros() >= self.halvings {
             if self.keys.len() == SAMPLE_KEYS_MAX {
                 let keys = std::mem::take(&mut self.keys);
@@ -61,6 +62,7 @@ struct Garbage {
 
 pub(in crate::store) struct Reclaimer {
     database: Arc<Database>,
+    sample: Arc<Mutex<DeletionSample>>,
     /// Sorted by key.
     garbage: Vec<Garbage>,
     /// The part of `garbage` to compact, and when. `None` while no key range has enough garbage.
@@ -72,9 +74,10 @@ pub(in crate::store) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub(in crate::store) fn new(database: Arc<Database>) -> Reclaimer {
+    pub fn new(database: Arc<Database>, sample: Arc<Mutex<DeletionSample>>) -> Reclaimer {
         Reclaimer {
             database,
+            sample,
             garbage: Vec::new(),
             planned: None,
             measure_at_ms: 0,
@@ -122,7 +125,13 @@ impl Reclaimer {
             .or_else(|| self.find_part_to_compact(middle..part.end))
     }
 
-    fn is_due(&mut self, now_ms: u64) -> bool {
+    pub fn is_due(&mut self, now_ms: u64, will_flush: bool) -> bool {
+        if !will_flush && now_ms < self.measure_at_ms {
+            return false;
+        }
+        self.measure_at_ms = now_ms + MEASURE_INTERVAL_MS;
+        let sample = std::mem::take(&mut *self.sample.lock());
+        self.measure(&sample);
         if let Some(finished) = self.compaction.take_if(|thread| thread.is_finished()) {
             let pause = finished.join().unwrap_or_default() * PAUSE_FACTOR;
             self.paused_until_ms = now_ms + pause.as_millis() as u64;
@@ -139,7 +148,7 @@ impl Reclaimer {
         self.planned.is_some() && now_ms >= due_at_ms.max(self.paused_until_ms)
     }
 
-    fn start(&mut self) {
+    pub fn start(&mut self) {
         let Some((part, _)) = self.planned.take() else {
             return;
         };
@@ -178,27 +187,5 @@ impl Drop for Reclaimer {
             self.database.db.cancel_all_background_work(/* wait */ true);
             let _ = compaction.join();
         }
-    }
-}
-
-impl Store {
-    /// Updates the estimate of the garbage, and returns true if the caller should flush and then
-    /// call `start_reclaim`. Call it about once a second. Also call it with `will_flush` before a
-    /// flush for any other reason, after which the deleted rows could no longer be looked up. May
-    /// read from disk.
-    pub fn is_reclaim_due(&self, now_ms: u64, will_flush: bool) -> bool {
-        let mut reclaimer = self.reclaimer.lock();
-        if !will_flush && now_ms < reclaimer.measure_at_ms {
-            return false;
-        }
-        reclaimer.measure_at_ms = now_ms + MEASURE_INTERVAL_MS;
-        let sample = std::mem::take(&mut *self.deletion_sample.lock());
-        reclaimer.measure(&sample);
-        reclaimer.is_due(now_ms)
-    }
-
-    /// Starts to compact the key range of the garbage in the background.
-    pub fn start_reclaim(&self) {
-        self.reclaimer.lock().start();
     }
 }

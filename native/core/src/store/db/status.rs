@@ -3,8 +3,6 @@
 use rocksdb::properties;
 
 use super::database::Database;
-use super::keys::data_row_range;
-use crate::store::{KeyRange, Store};
 
 /// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,31 +27,12 @@ pub struct StoreStatus {
     pub sessions: Option<u64>,
 }
 
-impl Store {
-    /// Returns a Raft group's key range and the approximate size of its data on disk. Returns
-    /// `None` if the group has not applied an entry or installed a snapshot on this node. Takes a
-    /// few microseconds.
-    pub fn key_range_and_size(&self, group: u32) -> Option<(KeyRange, u64)> {
-        // `published` holds each group's state as of the last write to RocksDB.
-        let descriptor = self
-            .published
-            .lock()
-            .group_with_state(group)?
-            .descriptor
-            .clone();
-        let key_range = descriptor.key_range.clone();
-        let rocksdb_key_prefix = descriptor.data_keyspace.id();
-        let (from, end) = data_row_range(rocksdb_key_prefix, &key_range);
-        Some((key_range, self.database.disk_bytes_in_range(&from, &end)))
-    }
-}
-
 pub(in crate::store) fn status(
     database: &Database,
     read_snapshots: usize,
     sessions: Option<usize>,
 ) -> StoreStatus {
-    let read_property = |name: &rocksdb::properties::PropName| property(database, name);
+    let read_property = |name: &rocksdb::properties::PropName| database.int_property(name);
     StoreStatus {
         bytes: read_property(properties::LIVE_SST_FILES_SIZE),
         memtable_bytes: read_property(properties::CUR_SIZE_ALL_MEM_TABLES),
@@ -69,18 +48,7 @@ pub(in crate::store) fn status(
     }
 }
 
-pub(in crate::store) fn is_stalled(database: &Database) -> bool {
-    property(database, properties::IS_WRITE_STOPPED) != 0
-        || property(database, properties::ACTUAL_DELAYED_WRITE_RATE) != 0
-}
-
-/// Returns an integer property of RocksDB, or zero if it is unavailable. These values are only
-/// informational.
-fn property(database: &Database, name: &properties::PropName) -> u64 {
-    database
-        .db
-        .property_int_value(name)
-        .ok()
-        .flatten()
-        .unwrap_or(0)
+fn is_stalled(database: &Database) -> bool {
+    database.int_property(properties::IS_WRITE_STOPPED) != 0
+        || database.int_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0
 }

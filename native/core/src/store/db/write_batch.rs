@@ -17,7 +17,8 @@ use std::ops::Range;
 
 use rocksdb::WriteBatch;
 
-use super::keys::{PREFIX_BYTES, Prefix, StoredValue};
+use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix};
+use super::value::StoredValue;
 use crate::store::apply::overlay::Overlay;
 
 const COUNT_OFFSET: usize = 8;
@@ -55,8 +56,14 @@ struct SortEntry {
 }
 
 impl WriteBatchBuilder {
-    /// Starts an empty batch. A new builder needs this call too, because it reserves the header.
-    pub(in crate::store) fn start(&mut self) {
+    pub fn started() -> WriteBatchBuilder {
+        let mut batch = WriteBatchBuilder::default();
+        batch.start();
+        batch
+    }
+
+    /// Starts an empty batch. A default builder needs this call too, to reserve the header.
+    pub fn start(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.bytes.resize(HEADER_BYTES, 0);
@@ -68,29 +75,29 @@ impl WriteBatchBuilder {
     }
 
     /// Returns the number of writes. Each one consumes a RocksDB sequence number.
-    pub(in crate::store) fn count(&self) -> u32 {
+    pub fn count(&self) -> u32 {
         self.count
     }
 
     /// Returns the size of the batch in bytes.
-    pub(in crate::store) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
     /// Returns the number of deleted keys, not counting those of `delete_range`.
-    pub(in crate::store) fn deletions(&self) -> u32 {
+    pub fn deletions(&self) -> u32 {
         self.deletions
     }
 
     /// Returns the full RocksDB keys that `add_overlay` added, so that the caller can evict them
     /// from its read cache.
-    pub(in crate::store) fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn overlay_keys(&self) -> impl Iterator<Item = &[u8]> {
         let put_keys = self.put_keys.iter().map(|key| &self.bytes[key.clone()]);
         put_keys.chain(self.deleted_keys())
     }
 
     /// Returns the full RocksDB keys that `add_overlay` deleted.
-    pub(in crate::store) fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
         let keys = self.deleted_keys.iter();
         keys.map(|key| &self.deleted_key_bytes[key.clone()])
     }
@@ -98,39 +105,32 @@ impl WriteBatchBuilder {
     /// Adds a row whose key is `prefix` followed by `key`, and whose value is `header` followed by
     /// `value`.
     #[inline]
-    pub(in crate::store) fn put(
-        &mut self,
-        prefix: &Prefix,
-        key: &[u8],
-        header: &[u8],
-        value: &[u8],
-    ) {
+    pub fn put(&mut self, prefix: &Prefix, key: &[u8], header: &[u8], value: &[u8]) {
         self.begin_record(TAG_PUT, prefix, key);
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(value);
     }
 
+    pub fn put_metadata(&mut self, key: &[u8], value: &[u8]) {
+        self.put(&METADATA_PREFIX, key, /* header */ &[], value);
+    }
+
     /// Stores a client's value, with the header that holds its revision and expiry time.
     #[inline]
-    pub(in crate::store) fn put_value(
-        &mut self,
-        prefix: &Prefix,
-        key: &[u8],
-        value: StoredValue<'_>,
-    ) {
+    pub fn put_value(&mut self, prefix: &Prefix, key: &[u8], value: StoredValue<'_>) {
         let (header, length) = value.header();
         self.put(prefix, key, &header[..length], value.bytes);
     }
 
     #[inline]
-    pub(in crate::store) fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
+    pub fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
         self.deletions += 1;
         self.begin_record(TAG_DELETE, prefix, key);
     }
 
     /// Deletes all keys in `[from, end)`. Unlike in `put`, the bounds are full RocksDB keys.
-    pub(in crate::store) fn delete_range(&mut self, from: &[u8], end: &[u8]) {
+    pub fn delete_range(&mut self, from: &[u8], end: &[u8]) {
         self.count += 1;
         self.bytes.push(TAG_DELETE_RANGE);
         for key in [from, end] {
@@ -152,7 +152,7 @@ impl WriteBatchBuilder {
     /// Adds the last write of each key in `overlay`, in key order. RocksDB inserts a sorted batch
     /// into the memtable faster. The overlay's range tombstones come first, so that they hide none
     /// of its puts, and they replace the deletions that they cover.
-    pub(in crate::store) fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
+    pub fn add_overlay(&mut self, prefix: &Prefix, overlay: &Overlay) {
         let writes = overlay.writes();
         self.sort(overlay);
         let bytes = overlay.memory_bytes();
@@ -226,7 +226,7 @@ impl WriteBatchBuilder {
     }
 
     /// Returns a `WriteBatch` with a copy of the bytes.
-    pub(in crate::store) fn finish(&mut self) -> WriteBatch {
+    pub fn finish(&mut self) -> WriteBatch {
         self.bytes[COUNT_OFFSET..HEADER_BYTES].copy_from_slice(&self.count.to_le_bytes());
         WriteBatch::from_data(&self.bytes)
     }

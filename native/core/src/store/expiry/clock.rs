@@ -19,7 +19,6 @@
 
 use crate::command::NUMBER_MAX;
 use crate::record::{KIND_NOOP, RecordView};
-use crate::store::AppliedPosition;
 use crate::store::db::keys::{NEVER, split_u64};
 
 /// The limit of each clock, such that it remains a safe JavaScript integer after an increment.
@@ -38,36 +37,29 @@ pub struct RealTime {
     pub unix_time: u64,
 }
 
-impl AppliedPosition {
-    /// Returns the log time and the `RealTime` at `record`, which follows this position.
-    pub(in crate::store) fn time_at(&self, record: &RecordView<'_>) -> (u64, RealTime) {
-        let header = record.header();
-        // Log time never goes backwards, even if `header.time` does, so expired keys cannot
-        // reappear.
-        let time = header.time.min(TIME_MAX).max(self.time);
-        let mut real_time = self.real_time;
+/// Returns the log time and the `RealTime` at `record`, given those at the previous record.
+pub(in crate::store) fn time_at(
+    previous_time: u64,
+    mut real_time: RealTime,
+    record: &RecordView<'_>,
+) -> (u64, RealTime) {
+    let header = record.header();
+    // Log time never goes backwards, even if `header.time` does, so expired keys cannot
+    // reappear.
+    let time = header.time.min(TIME_MAX).max(previous_time);
+    if real_time.unix_time != 0 {
+        real_time.unix_time = TIME_MAX.min(real_time.unix_time + (time - previous_time));
+    }
+    if header.kind == KIND_NOOP
+        && let Some((earliest, latest)) = unix_time_bounds(record.payload())
+    {
         if real_time.unix_time != 0 {
-            real_time.unix_time = TIME_MAX.min(real_time.unix_time + (time - self.time));
+            let missed = earliest.saturating_sub(real_time.unix_time);
+            real_time.downtime = TIME_MAX.min(real_time.downtime + missed);
         }
-        if header.kind == KIND_NOOP
-            && let Some((earliest, latest)) = unix_time_bounds(record.payload())
-        {
-            if real_time.unix_time != 0 {
-                let missed = earliest.saturating_sub(real_time.unix_time);
-                real_time.downtime = TIME_MAX.min(real_time.downtime + missed);
-            }
-            real_time.unix_time = latest;
-        }
-        (time, real_time)
+        real_time.unix_time = latest;
     }
-
-    #[inline]
-    pub(in crate::store) fn clock(&self) -> ExpiryClock {
-        ExpiryClock {
-            log_time: self.time,
-            downtime: self.real_time.downtime,
-        }
-    }
+    (time, real_time)
 }
 
 /// Reads the payload of a no-op record: `| cluster id, 16 bytes | earliest u64 | latest u64 |`.
@@ -80,20 +72,20 @@ fn unix_time_bounds(payload: &[u8]) -> Option<(u64, u64)> {
 /// The readings of a group's clocks at one record.
 #[derive(Clone, Copy, Default)]
 pub(in crate::store) struct ExpiryClock {
-    pub(in crate::store) log_time: u64,
-    pub(in crate::store) downtime: u64,
+    pub log_time: u64,
+    pub downtime: u64,
 }
 
 impl ExpiryClock {
     #[inline]
-    pub(in crate::store) fn ttl_time(self) -> u64 {
+    pub fn ttl_time(self) -> u64 {
         self.log_time + self.downtime
     }
 
     /// Converts a stored expiry time to TTL time. A lock's deadline is postponed by all downtime,
     /// so downtime does not shorten the lock.
     #[inline]
-    pub(in crate::store) fn deadline(self, expires_at: u64) -> u64 {
+    pub fn deadline(self, expires_at: u64) -> u64 {
         match is_lock_expiry(expires_at) {
             true => expires_at - LOCK_EXPIRY_BASE + self.downtime,
             false => expires_at,
@@ -101,7 +93,7 @@ impl ExpiryClock {
     }
 
     #[inline]
-    pub(in crate::store) fn has_passed(self, expires_at: u64) -> bool {
+    pub fn has_passed(self, expires_at: u64) -> bool {
         self.deadline(expires_at) <= self.ttl_time()
     }
 }

@@ -26,9 +26,9 @@ pub(in crate::store) type Key = Arc<[u8]>;
 
 /// The keys in `[first, end)`, and a lower bound on their due times. An empty `end` is unbounded.
 pub(in crate::store) struct TimerSpan {
-    pub(in crate::store) first: Key,
-    pub(in crate::store) end: Key,
-    pub(in crate::store) due: u64,
+    pub first: Key,
+    pub end: Key,
+    pub due: u64,
 }
 
 /// What becomes of a checked-out span after it was scanned.
@@ -57,7 +57,7 @@ pub(in crate::store) struct ExpiryIndex {
 }
 
 impl ExpiryIndex {
-    pub(in crate::store) fn new(has_timers: bool) -> ExpiryIndex {
+    pub fn new(has_timers: bool) -> ExpiryIndex {
         let mut index = ExpiryIndex {
             spans: BTreeMap::new(),
             by_due_time: BTreeSet::new(),
@@ -74,7 +74,7 @@ impl ExpiryIndex {
     }
 
     /// Returns a TTL time (the replicated clock) before which no timer is due.
-    pub(in crate::store) fn earliest_due(&self) -> u64 {
+    pub fn earliest_due(&self) -> u64 {
         let stored = self.by_due_time.first().map_or(NEVER, |(due, _)| *due);
         stored
             .min(self.open_batch_due)
@@ -83,19 +83,19 @@ impl ExpiryIndex {
     }
 
     /// Accounts for timers that were just set in the open apply batch.
-    pub(in crate::store) fn on_executed(&mut self, timers: &[Write]) {
+    pub fn on_executed(&mut self, timers: &[Write]) {
         self.open_batch_due = timers
             .iter()
             .fold(self.open_batch_due, |due, timer| due.min(due_time(timer)));
     }
 
-    pub(in crate::store) fn on_apply_batch_closed(&mut self) {
+    pub fn on_apply_batch_closed(&mut self) {
         self.closed_batch_due = std::mem::replace(&mut self.open_batch_due, NEVER);
     }
 
     /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
     /// `earliest_due()`.
-    pub(in crate::store) fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
+    pub fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
             self.lower_due_time(timers.key(timer), due_time(timer));
             self.new_timer_count += usize::from(due_time(timer) != NEVER);
@@ -106,7 +106,7 @@ impl ExpiryIndex {
 
     /// Marks the spans from `first` on as due, because a split moved their timers to another group.
     /// The next search finds these spans empty and drops them.
-    pub(in crate::store) fn on_split(&mut self, first: &[u8]) {
+    pub fn on_split(&mut self, first: &[u8]) {
         let later_spans = self.spans.keys().filter(|key| &key[..] > first).cloned();
         for key in later_spans.chain([first.into()]).collect::<Vec<Key>>() {
             self.lower_due_time(&key, DUE_IMMEDIATELY);
@@ -115,7 +115,7 @@ impl ExpiryIndex {
 
     /// Called at the start of a search. Estimates how many timers are set per interval between
     /// searches. Takes the smaller count of the last two intervals, to ignore a single burst.
-    pub(in crate::store) fn take_arrival_rate(&mut self) -> usize {
+    pub fn take_arrival_rate(&mut self) -> usize {
         let last = std::mem::take(&mut self.new_timer_count);
         let previous = std::mem::replace(&mut self.previous_timer_count, last);
         last.min(previous)
@@ -123,7 +123,7 @@ impl ExpiryIndex {
 
     /// Checks out a span that may contain a timer due by `time`. The span's due time in the index
     /// is reset, so that until `check_in` it reflects only timers written during the scan.
-    pub(in crate::store) fn check_out(&mut self, time: u64) -> Option<TimerSpan> {
+    pub fn check_out(&mut self, time: u64) -> Option<TimerSpan> {
         let (due, first) = self
             .by_due_time
             .first()
@@ -142,7 +142,7 @@ impl ExpiryIndex {
     }
 
     /// Returns the checked-out span that starts at `first` to the index.
-    pub(in crate::store) fn check_in(&mut self, first: &Key, update: SpanUpdate) {
+    pub fn check_in(&mut self, first: &Key, update: SpanUpdate) {
         let due_added_during_scan = self.spans.remove(first).unwrap_or(NEVER);
         self.by_due_time
             .remove(&(due_added_during_scan, first.clone()));

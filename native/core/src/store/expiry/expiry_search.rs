@@ -8,8 +8,11 @@ use flatbuffers::FlatBufferBuilder;
 use super::expiry_index::{Key, SpanUpdate, TimerSpan};
 use crate::command::kind;
 use crate::generated::command::eraft::command as fbs;
-use crate::store::db::keys::{NEVER, PREFIX_BYTES, StoredValue, timer_row_range_between};
-use crate::store::{ReadSnapshot, Store, StoreError};
+use crate::store::apply::apply_state::SharedGroupState;
+use crate::store::db::keys::{NEVER, PREFIX_BYTES, timer_row_range_between};
+use crate::store::db::value::StoredValue;
+use crate::store::shard::published::PublishedGroups;
+use crate::store::{ReadSnapshot, StoreError};
 
 /// The target number of timers in a span. Larger spans make the search slower, because finding one
 /// due timer scans its whole span. Smaller spans need more memory, about a hundred bytes each.
@@ -23,62 +26,46 @@ const BYTES_MAX: usize = 256 * 1024;
 /// limit by twice the `arrival_rate` of new timers, up to `KEYS_MAX`.
 const KEYS_BASE_LIMIT: usize = 128;
 
-impl Store {
-    /// Returns a log time before which no key of the group expires, including keys that are not yet
-    /// written to RocksDB. It holds until more downtime is applied. Returns `None` if the group has
-    /// no timers. Does no I/O.
-    pub fn earliest_expiry(&self, group: u32) -> Option<u64> {
-        let due = self
-            .apply_states
-            .find(group)?
-            .expiry_index
-            .lock()
-            .earliest_due();
-        (due != NEVER).then(|| due.saturating_sub(self.applied(group).real_time.downtime))
-    }
-
-    /// Appends to `out` a `CommandBatch` of expire commands for keys that are due at the time
-    /// of the last applied entry. Appends nothing if there are none. If `earliest_expiry` is still
-    /// in the past afterwards, more keys may be due. Reads from disk.
-    pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
-        let apply_state = self
-            .apply_states
-            .find(group)
-            .ok_or(StoreError::WrongShard)?;
-        let _search_guard = apply_state.expiry_search_lock.lock();
-        let arrival_rate = apply_state.expiry_index.lock().take_arrival_rate();
-        let mut search = ExpirySearch {
-            keys_max: KEYS_MAX.min(KEYS_BASE_LIMIT + 2 * arrival_rate),
-            time: self.applied(group).clock().ttl_time(),
-            ..ExpirySearch::default()
+/// Implements `Store::find_expired_keys`.
+pub(in crate::store) fn find_expired_keys(
+    published: &PublishedGroups,
+    apply_state: &SharedGroupState,
+    group: u32,
+    out: &mut Vec<u8>,
+) -> Result<(), StoreError> {
+    let _search_guard = apply_state.expiry_search_lock.lock();
+    let arrival_rate = apply_state.expiry_index.lock().take_arrival_rate();
+    let mut search = ExpirySearch {
+        keys_max: KEYS_MAX.min(KEYS_BASE_LIMIT + 2 * arrival_rate),
+        time: published.applied(group).clock().ttl_time(),
+        ..ExpirySearch::default()
+    };
+    let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
+    while !search.is_at_limit() && outcome.is_ok() {
+        let Some(span) = apply_state.expiry_index.lock().check_out(search.time) else {
+            break;
         };
-        let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
-        while !search.is_at_limit() && outcome.is_ok() {
-            let Some(span) = apply_state.expiry_index.lock().check_out(search.time) else {
-                break;
-            };
-            // Until the span is checked in again, the index tracks new timers in it. Take the
-            // snapshot only now, so that each timer is either in the snapshot or tracked.
-            let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard);
-            let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
-            let update = scan_result.unwrap_or_else(|error| {
-                outcome = Err(error);
-                // The scan failed. Merge the span into its predecessor with its old due time, so
-                // that a later search scans it again.
-                SpanUpdate::MergeIntoPredecessor { due: span.due }
-            });
-            scanned_spans.push((span.first, update));
-        }
-        // Return the spans to the index by ascending key, so that none is merged into a span that
-        // is still checked out.
-        scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let mut index = apply_state.expiry_index.lock();
-        for (first, update) in scanned_spans {
-            index.check_in(&first, update);
-        }
-        search.finish(out);
-        outcome
+        // Until the span is checked in again, the index tracks new timers in it. Take the
+        // snapshot only now, so that each timer is either in the snapshot or tracked.
+        let snapshot = published.snapshot(group);
+        let scan_result = snapshot.and_then(|snapshot| search.scan_span(&snapshot, &span));
+        let update = scan_result.unwrap_or_else(|error| {
+            outcome = Err(error);
+            // The scan failed. Merge the span into its predecessor with its old due time, so
+            // that a later search scans it again.
+            SpanUpdate::MergeIntoPredecessor { due: span.due }
+        });
+        scanned_spans.push((span.first, update));
     }
+    // Return the spans to the index by ascending key, so that none is merged into a span that
+    // is still checked out.
+    scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
+    let mut index = apply_state.expiry_index.lock();
+    for (first, update) in scanned_spans {
+        index.check_in(&first, update);
+    }
+    search.finish(out);
+    outcome
 }
 
 #[derive(Default)]

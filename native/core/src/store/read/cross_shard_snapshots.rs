@@ -6,62 +6,44 @@
 //! A part may have keys that a cross-shard transaction has locked. Before such a part is read, the
 //! caller must pass it each lock's write set from the part of the lock's coordinator.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use crate::store::{ReadSnapshot, Store, StoreError, TxnLockInfo};
+use crate::command::ReadRequest;
+use crate::store::{ReadSnapshot, StoreError, TxnLockInfo};
 
-/// Keyed by snapshot id, then by whether a group holds system keys, and the start of its range.
-pub(in crate::store) type CrossShardSnapshots =
-    FxHashMap<u64, BTreeMap<(bool, Vec<u8>), ReadSnapshot>>;
+/// Keyed by whether a group holds system keys, and the start of its range.
+type Parts = BTreeMap<(bool, Vec<u8>), ReadSnapshot>;
 
-impl Store {
-    /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
-    /// new. That state stays readable even if the group is split or removed. Returns the locks on
-    /// its keys.
-    pub fn pin_cross_shard_snapshot(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-    ) -> Result<Vec<TxnLockInfo>, StoreError> {
-        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+#[derive(Default)]
+pub(in crate::store) struct CrossShardSnapshots {
+    by_id: Mutex<FxHashMap<u64, Parts>>,
+}
+
+impl CrossShardSnapshots {
+    pub fn pin(&self, snapshot_id: u64, snapshot: ReadSnapshot) -> Vec<TxnLockInfo> {
         let descriptor = snapshot.descriptor();
         let locks = descriptor.txn_locks.prepared_infos();
         let key_range = &descriptor.key_range;
         let position = (key_range.system, key_range.start.clone());
-        self.cross_shard_snapshots
+        self.by_id
             .lock()
             .entry(snapshot_id)
             .or_default()
             .insert(position, snapshot);
-        Ok(locks)
+        locks
     }
 
-    /// Returns one chunk of a lock's write set, as the snapshot's part of `coordinator` has it.
-    pub fn pinned_write_set(
-        &self,
-        snapshot_id: u64,
-        coordinator: u32,
-        lock_id: &[u8],
-        chunk_index: usize,
-    ) -> Result<Vec<u8>, StoreError> {
-        let lock_id = lock_id.try_into().map_err(|_| StoreError::SnapshotLost)?;
-        let snapshot = self.cross_shard_snapshot_for_group(snapshot_id, coordinator);
-        let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
-        let txn_locks = &snapshot.descriptor().txn_locks;
-        Ok(txn_locks.write_set_chunk(lock_id, chunk_index))
-    }
-
-    /// Makes the snapshot's part of `group` show the writes in `chunk`, a result of
-    /// `pinned_write_set`. The chunks of a lock must be passed in order.
-    pub fn resolve_pinned_lock(
+    pub fn resolve_lock(
         &self,
         snapshot_id: u64,
         group: u32,
         chunk: &[u8],
     ) -> Result<(), StoreError> {
-        let mut by_id = self.cross_shard_snapshots.lock();
+        let mut by_id = self.by_id.lock();
         let parts = by_id.get_mut(&snapshot_id);
         parts
             .and_then(|parts| parts.values_mut().find(|part| part.group() == group))
@@ -69,19 +51,14 @@ impl Store {
             .ok_or(StoreError::SnapshotLost)
     }
 
-    /// Releases a cross-shard snapshot. Unknown ids are ignored.
-    pub fn close_cross_shard_snapshot(&self, snapshot_id: u64) {
-        self.cross_shard_snapshots.lock().remove(&snapshot_id);
+    pub fn close(&self, snapshot_id: u64) {
+        self.by_id.lock().remove(&snapshot_id);
     }
 
     /// Returns the only part of the snapshot that can contain `key`: the last one that starts at or
     /// before it. The caller must still check that `key` is before the end of that part's range.
-    pub(in crate::store) fn cross_shard_snapshot_for_key(
-        &self,
-        snapshot_id: u64,
-        key: &[u8],
-    ) -> Option<ReadSnapshot> {
-        let by_id = self.cross_shard_snapshots.lock();
+    pub fn part_for_key(&self, snapshot_id: u64, key: &[u8]) -> Option<ReadSnapshot> {
+        let by_id = self.by_id.lock();
         let (_, snapshot) = by_id
             .get(&snapshot_id)?
             .range(..=(false, key.to_vec()))
@@ -89,15 +66,31 @@ impl Store {
         Some(snapshot.clone())
     }
 
-    pub(in crate::store) fn cross_shard_snapshot_for_group(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-    ) -> Option<ReadSnapshot> {
-        let by_id = self.cross_shard_snapshots.lock();
+    pub fn part_for_group(&self, snapshot_id: u64, group: u32) -> Option<ReadSnapshot> {
+        let by_id = self.by_id.lock();
         let mut snapshots = by_id.get(&snapshot_id)?.values();
         snapshots
             .find(|snapshot| snapshot.group() == group)
             .cloned()
+    }
+
+    /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
+    /// specifies, or else `current`.
+    pub fn select<'v>(
+        &self,
+        request: &ReadRequest<'_>,
+        current: &'v ReadSnapshot,
+    ) -> Result<Cow<'v, ReadSnapshot>, StoreError> {
+        let Some(snapshot_id) = request.cross_shard_snapshot_id else {
+            return Ok(Cow::Borrowed(current));
+        };
+        // All keys of a request belong to one shard, so the first key selects it.
+        let first_key = request.keys().next().unwrap_or_default();
+        let snapshot = self.part_for_key(snapshot_id, first_key);
+        snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_id.lock().len()
     }
 }

@@ -7,18 +7,18 @@
 //!
 //! TTLs are checked against the time of the last applied log entry.
 
-use std::borrow::Cow;
-
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
 
 use super::row_cache::RowCache;
-use crate::command::{ReadRequest, parse_read};
-use crate::store::db::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use crate::command::ReadRequest;
+use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
+use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
 use crate::store::expiry::clock::ExpiryClock;
 use crate::store::keyed_hash::KeyedHashMap;
 use crate::store::shard::descriptor::RangeDescriptor;
-use crate::store::{ReadSnapshot, Store, StoreError};
+use crate::store::shard::published::PublishedGroups;
+use crate::store::{ReadSnapshot, StoreError};
 
 /// The number of keys per `MultiGet`. RocksDB probes their filters and blocks together, and pins at
 /// most this many values.
@@ -47,145 +47,75 @@ pub enum CachedRead {
     NotInMemory,
 }
 
-impl Store {
-    /// Handles an encoded `ReadBatch` and appends a `ReadResult` to `out`. Values that would exceed
-    /// the size limit of a response are omitted and flagged.
-    ///
-    /// With `ReadTier::Memory`, returns false and appends nothing if a key is not cached. Fails
-    /// with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another group
-    /// serves its keys.
-    pub fn read(
-        &self,
-        snapshot: &ReadSnapshot,
-        batch: &[u8],
-        tier: ReadTier,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, StoreError> {
-        match tier {
-            ReadTier::Memory => {
-                let mut unlimited_budget = usize::MAX;
-                self.read_cached_within(snapshot, batch, &mut unlimited_budget, out)
-            }
-            ReadTier::All => {
-                let request = parse_read(batch)?;
-                let snapshot = &*self.snapshot_for(&request, snapshot)?;
-                snapshot.check_read(&request)?;
-                let start = out.len();
-                let result = read_from_disk(snapshot, self.row_cache(), &request, out);
-                if result.is_err() {
-                    out.truncate(start);
-                }
-                result.map(|()| true)
-            }
-        }
+/// Implements `Store::get_cached`.
+pub(in crate::store) fn get_cached(
+    published: &PublishedGroups,
+    row_cache: &RowCache,
+    group: u32,
+    key: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<CachedRead, StoreError> {
+    if let Some(found) = get_from_row_cache(published, row_cache, group, key, out)? {
+        return Ok(found);
     }
-
-    /// Like `read` with `ReadTier::Memory`, for a latency-sensitive thread. Also returns false if
-    /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
-    /// read does not complete.
-    pub fn read_cached_within(
-        &self,
-        snapshot: &ReadSnapshot,
-        batch: &[u8],
-        budget_bytes: &mut usize,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, StoreError> {
-        let request = parse_read(batch)?;
-        let snapshot = &*self.snapshot_for(&request, snapshot)?;
-        snapshot.check_read(&request)?;
-        let start = out.len();
-        let result = read_from_memory(snapshot, self.row_cache(), &request, budget_bytes, out);
-        if !matches!(result, Ok(true)) {
-            out.truncate(start);
-        }
-        result
+    // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
+    let Some(snapshot) = published
+        .snapshot(group)
+        .ok()
+        .filter(|snapshot| is_readable(snapshot.descriptor(), key))
+    else {
+        return Ok(CachedRead::NotInMemory);
+    };
+    let key = stored_key(snapshot.descriptor(), key);
+    let db = &snapshot.database().db;
+    let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
+    else {
+        return Ok(CachedRead::NotInMemory);
+    };
+    if let (Some(row), Some(mut cache)) = (&row, row_cache.try_lock()) {
+        let hash = row_cache.hash(&key);
+        cache.insert(&key, hash, snapshot.sequence_number(), row);
     }
+    append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
+}
 
-    /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
-    /// specifies, or else `current`.
-    fn snapshot_for<'v>(
-        &self,
-        request: &ReadRequest<'_>,
-        current: &'v ReadSnapshot,
-    ) -> Result<Cow<'v, ReadSnapshot>, StoreError> {
-        let Some(snapshot_id) = request.cross_shard_snapshot_id else {
-            return Ok(Cow::Borrowed(current));
-        };
-        // All keys of a request belong to one shard, so the first key selects it.
-        let first_key = request.keys().next().unwrap_or_default();
-        let snapshot = self.cross_shard_snapshot_for_key(snapshot_id, first_key);
-        snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
-    }
-
-    /// Appends the current value of `key` to `out`, reading only from memory. `NotInMemory` tells
-    /// the caller to fall back to `read`. It is returned if the key is not cached, is not served by
-    /// this group, or is locked by a transaction.
-    pub fn get_cached(
-        &self,
-        group: u32,
-        key: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<CachedRead, StoreError> {
-        if let Some(found) = self.get_from_row_cache(group, key, out)? {
-            return Ok(found);
-        }
-        // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
-        let Some(snapshot) = self
-            .read_snapshot(group)
-            .filter(|snapshot| is_readable(snapshot.descriptor(), key))
-        else {
-            return Ok(CachedRead::NotInMemory);
-        };
-        let key = stored_key(snapshot.descriptor(), key);
-        let db = &snapshot.database().db;
-        let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
-        else {
-            return Ok(CachedRead::NotInMemory);
-        };
-        if let (Some(row), Some(mut row_cache)) = (&row, self.row_cache().try_lock()) {
-            let hash = self.row_cache().hash(&key);
-            row_cache.insert(&key, hash, snapshot.sequence_number(), row);
-        }
-        append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
-    }
-
-    /// Reads `key` from the row cache. Returns `None` on a miss.
-    ///
-    /// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
-    /// RocksDB's mutex twice.
-    /// Claim:   the value is the one that a read snapshot created at this moment would see.
-    /// Why:     `published` is the group state that readers see. Holding its lock keeps a new write
-    ///          from starting, and the code checks that none is in progress. A snapshot would
-    ///          therefore have this group state and RocksDB's latest sequence number. That number
-    ///          is all that the row cache needs from a snapshot.
-    /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
-    fn get_from_row_cache(
-        &self,
-        group: u32,
-        key: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<Option<CachedRead>, StoreError> {
-        let (key, clock, sequence) = {
-            let published = self.published.lock();
-            let state = published.group_with_state(group);
-            let state = state.filter(|state| is_readable(&state.descriptor, key));
-            let Some(state) = state.filter(|_| published.pending_write.is_none()) else {
-                return Ok(None);
-            };
-            let sequence = self.database().db.latest_sequence_number();
-            (
-                stored_key(&state.descriptor, key),
-                state.applied.clock(),
-                sequence,
-            )
-        };
-        let Some(row_cache) = self.row_cache().try_lock() else {
+/// Reads `key` from the row cache. Returns `None` on a miss.
+///
+/// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
+/// RocksDB's mutex twice.
+/// Claim:   the value is the one that a read snapshot created at this moment would see.
+/// Why:     `published` is the group state that readers see. Holding its lock keeps a new write
+///          from starting, and the code checks that none is in progress. A snapshot would
+///          therefore have this group state and RocksDB's latest sequence number. That number
+///          is all that the row cache needs from a snapshot.
+/// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
+fn get_from_row_cache(
+    published: &PublishedGroups,
+    row_cache: &RowCache,
+    group: u32,
+    key: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<Option<CachedRead>, StoreError> {
+    let (key, clock, sequence) = {
+        let groups = published.lock();
+        let state = groups.group_with_state(group);
+        let state = state.filter(|state| is_readable(&state.descriptor, key));
+        let Some(state) = state.filter(|_| groups.pending_write.is_none()) else {
             return Ok(None);
         };
-        let row = row_cache.find(&key, self.row_cache().hash(&key), sequence);
-        row.map(|row| append_cached_value(Some(row), clock, out))
-            .transpose()
-    }
+        let sequence = published.latest_sequence_number();
+        (
+            stored_key(&state.descriptor, key),
+            state.applied.clock(),
+            sequence,
+        )
+    };
+    let Some(cache) = row_cache.try_lock() else {
+        return Ok(None);
+    };
+    let row = cache.find(&key, row_cache.hash(&key), sequence);
+    row.map(|row| append_cached_value(Some(row), clock, out))
+        .transpose()
 }
 
 fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
@@ -214,13 +144,14 @@ type GetResult<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
 /// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
 /// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
 /// access the disk.
-fn read_from_memory(
+pub(in crate::store) fn read_from_memory(
     snapshot: &ReadSnapshot,
     row_cache: &RowCache,
     request: &ReadRequest<'_>,
     budget_bytes: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
+    snapshot.check_read(request)?;
     let sequence = snapshot.sequence_number();
     let mut response = ReadResponse::new(snapshot, row_cache, request, out);
     let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
@@ -283,12 +214,13 @@ fn try_spend(budget_bytes: &mut usize, bytes: usize) -> bool {
     fits
 }
 
-fn read_from_disk(
+pub(in crate::store) fn read_from_disk(
     snapshot: &ReadSnapshot,
     row_cache: &RowCache,
     request: &ReadRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
+    snapshot.check_read(request)?;
     let db = &snapshot.database().db;
     let options = snapshot.disk_options();
     let family = db

@@ -10,7 +10,8 @@ use crate::command::ReadRequest;
 use crate::store::db::database::{Database, snapshot_options};
 use crate::store::db::keys::{Prefix, RowRange, data_prefix};
 use crate::store::shard::descriptor::RangeDescriptor;
-use crate::store::{AppliedPosition, Store, StoreError};
+use crate::store::txn::pinned::add_pending_rows;
+use crate::store::{AppliedPosition, StoreError};
 
 /// An immutable view of one group's state. Clones share the snapshot, and may be sent to other
 /// threads.
@@ -39,7 +40,7 @@ pub(in crate::store) struct OwnedSnapshot {
 }
 
 impl OwnedSnapshot {
-    pub(in crate::store) fn sequence_number(&self) -> u64 {
+    pub fn sequence_number(&self) -> u64 {
         self.snapshot.sequence_number()
     }
 }
@@ -91,7 +92,7 @@ impl ReadSnapshot {
         let descriptor = &self.inner.descriptor;
         let rows = Arc::make_mut(self.pending_rows.get_or_insert_default());
         let keyspace = descriptor.data_keyspace.id();
-        descriptor.txn_locks.add_pending_rows(chunk, keyspace, rows)
+        add_pending_rows(&descriptor.txn_locks, chunk, keyspace, rows)
     }
 
     /// Returns the row of a client's key, given the row that RocksDB has for it.
@@ -210,32 +211,5 @@ impl ReadSnapshot {
 
     pub(in crate::store) fn database(&self) -> &Database {
         &self.inner.snapshot.database
-    }
-}
-
-impl Store {
-    /// Takes a snapshot of the group's applied state. Callers share one snapshot among all reads of
-    /// an event-loop iteration, and drop it when the last of those reads has finished. If a Raft
-    /// snapshot replaces the group's state later, this snapshot still sees the old state.
-    ///
-    /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
-    pub fn read_snapshot(&self, group: u32) -> Option<ReadSnapshot> {
-        let published = self.published.lock();
-        let snapshot = ReadSnapshot::pin(&self.database);
-        let sequence_number = snapshot.sequence_number();
-        // `published` describes each group as of the last finished RocksDB write. A write in
-        // progress may already be visible to the RocksDB snapshot; in that case, use the group's
-        // state after that write.
-        let pending = published.pending_write.as_ref();
-        let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
-        let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))
-        {
-            Some(written) => written,
-            None => {
-                let state = published.group_with_state(group)?;
-                (state.descriptor.clone(), state.applied)
-            }
-        };
-        Some(ReadSnapshot::new(snapshot, group, descriptor, applied))
     }
 }

@@ -77,7 +77,7 @@ struct Slot {
 impl RowCache {
     /// Creates a cache of about `capacity` bytes. `seed` must be different each time a store is
     /// opened.
-    pub(in crate::store) fn new(capacity: usize, seed: u64) -> RowCache {
+    pub fn new(capacity: usize, seed: u64) -> RowCache {
         RowCache {
             seed,
             hasher: KeyedHasher::new(seed),
@@ -93,16 +93,12 @@ impl RowCache {
 
     /// Hashes a full RocksDB key.
     #[inline]
-    pub(in crate::store) fn hash(&self, key: &[u8]) -> u64 {
+    pub fn hash(&self, key: &[u8]) -> u64 {
         self.hasher.hash(key)
     }
 
     /// Stamps these full RocksDB keys for a write that will become visible at `sequence`.
-    pub(in crate::store) fn record_writes<'k>(
-        &self,
-        keys: impl IntoIterator<Item = &'k [u8]>,
-        sequence: u64,
-    ) {
+    pub fn record_writes<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>, sequence: u64) {
         for key in keys {
             self.write_stamps[stamp_index(self.hash(key))].store(sequence, Ordering::Release);
         }
@@ -122,7 +118,7 @@ impl RowCache {
     ///          stamped. They also have the same stamp, so the last write precedes both snapshots.
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
     /// Tested:  test/scenarios/shards/get-many.test.ts
-    pub(in crate::store) fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
+    pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
         let last_write =
             self.write_stamps[stamp_index(self.hash(stored_key))].load(Ordering::Acquire);
         if last_write > sequence {
@@ -135,7 +131,7 @@ impl RowCache {
     }
 
     /// Returns `None` if another thread holds the lock. The caller then bypasses the cache.
-    pub(in crate::store) fn try_lock(&self) -> Option<RowCacheGuard<'_>> {
+    pub fn try_lock(&self) -> Option<RowCacheGuard<'_>> {
         let ring = self.ring.try_lock()?;
         Some(RowCacheGuard {
             write_stamps: &self.write_stamps,
@@ -157,7 +153,7 @@ pub(in crate::store) struct RowCacheGuard<'c> {
 impl RowCacheGuard<'_> {
     /// Loads the memory that `find` will read for these keys into the CPU cache. The cache misses
     /// overlap here, whereas in `find` they would be sequential.
-    pub(in crate::store) fn prefetch(&self, hashes: &[u64]) {
+    pub fn prefetch(&self, hashes: &[u64]) {
         let ring = &*self.ring;
         if ring.buckets.is_empty() {
             return;
@@ -187,14 +183,14 @@ impl RowCacheGuard<'_> {
     }
 
     /// Returns the value of `key` in the snapshot at `sequence`, if it is cached.
-    pub(in crate::store) fn find(&self, key: &[u8], hash: u64, sequence: u64) -> Option<&[u8]> {
+    pub fn find(&self, key: &[u8], hash: u64, sequence: u64) -> Option<&[u8]> {
         let (cached_sequence, value) = self.ring.find(key, hash)?;
         let last_write = self.write_stamps[stamp_index(hash)].load(Ordering::Acquire);
         (last_write <= sequence.min(cached_sequence)).then_some(value)
     }
 
     /// Caches the value that `key` has in the snapshot at `sequence`.
-    pub(in crate::store) fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
+    pub fn insert(&mut self, key: &[u8], hash: u64, sequence: u64, value: &[u8]) {
         self.ring.insert(key, hash, sequence, value);
     }
 }

@@ -44,7 +44,7 @@ impl<'s> Rows<'s> {
 
     /// Returns the current key and value. After `None`, the caller must check `status`.
     #[inline]
-    pub(in crate::store) fn item(&self) -> Option<(&[u8], &[u8])> {
+    pub fn item(&self) -> Option<(&[u8], &[u8])> {
         match self.current_pending() {
             Some((key, row)) => Some((key, row?)),
             None => self.stored.item(),
@@ -52,12 +52,12 @@ impl<'s> Rows<'s> {
     }
 
     #[inline]
-    pub(in crate::store) fn advance(&mut self) {
+    pub fn advance(&mut self) {
         self.step();
         self.skip_deleted();
     }
 
-    pub(in crate::store) fn status(&self) -> Result<(), Error> {
+    pub fn status(&self) -> Result<(), Error> {
         self.stored.status()
     }
 

@@ -3,15 +3,20 @@
 //! all its pages show the same point in time. A `ReadSnapshot` is a RocksDB snapshot together with
 //! the shard's metadata at that time.
 
+use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 
+use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::read_snapshot::ReadSnapshot;
+use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_scan};
+use crate::store::StoreError;
 use crate::store::apply::users::users_page;
-use crate::store::db::keys::{PREFIX_BYTES, StoredValue, USERS_KEY, data_row_range_between};
+use crate::store::db::keys::{PREFIX_BYTES, USERS_KEY, data_row_range_between};
+use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter};
-use crate::store::{Store, StoreError};
+use crate::store::shard::published::PublishedGroups;
 
 /// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
 const UNPINNED: u64 = 0;
@@ -22,69 +27,52 @@ const NO_ID: u64 = 0;
 /// Makes `blocks_range` consider every lock, whenever it was taken.
 const ANY_REVISION: u64 = u64::MAX;
 
-impl Store {
-    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`. May read from disk.
-    ///
-    /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
-    /// snapshot is released after its last page.
-    ///
-    /// Fails with `SnapshotLost` if the snapshot was released or belongs to another group, and with
-    /// `TooManySnapshots` if no more can be pinned. Fails with `WrongShard` if the group does not
-    /// serve the whole range, or has no state on this node.
-    pub fn scan(
-        &self,
-        group: u32,
-        request: &[u8],
-        now_ms: u64,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
-        let scan_request = parse_scan(request)?;
-        let (snapshot, id) = match scan_request.snapshot {
-            UNPINNED => {
-                let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-                (snapshot, NO_ID)
-            }
-            PIN => {
-                let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-                let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
-                (snapshot, id)
-            }
-            // Any other value is the id of an open snapshot: either a view of several shards that
-            // the client opened separately, or the snapshot that this scan's first page pinned.
-            id => match self.cross_shard_snapshot_for_key(id, scan_request.first) {
-                Some(snapshot) => (snapshot, id),
-                None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
-            },
-        };
-        let page = read_page(&snapshot, &scan_request);
-        let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
-        // Release the snapshot after its last page. Also release it if its first page failed,
-        // because the client never learns the id. A view of several shards stays open, because
-        // `release` does not know its id.
-        if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
-            self.scan_snapshots().lock().release(id);
+/// Implements `Store::scan`.
+pub(in crate::store) fn scan(
+    published: &PublishedGroups,
+    pinned: &Mutex<ScanSnapshots>,
+    cross_shard: &CrossShardSnapshots,
+    group: u32,
+    request: &[u8],
+    now_ms: u64,
+    out: &mut Vec<u8>,
+) -> Result<(), StoreError> {
+    let scan_request = parse_scan(request)?;
+    let (snapshot, id) = match scan_request.snapshot {
+        UNPINNED => {
+            let snapshot = published.snapshot(group)?;
+            (snapshot, NO_ID)
         }
-        let (page, has_more) = page?;
-        page.finish(
-            out,
-            ScanPageHeader {
-                revision: snapshot.revision(),
-                has_more,
-                snapshot_id: if has_more { id } else { NO_ID },
-            },
-        );
-        Ok(())
+        PIN => {
+            let snapshot = published.snapshot(group)?;
+            let id = pinned.lock().pin(snapshot.clone(), now_ms)?;
+            (snapshot, id)
+        }
+        // Any other value is the id of an open snapshot: either a view of several shards that
+        // the client opened separately, or the snapshot that this scan's first page pinned.
+        id => match cross_shard.part_for_key(id, scan_request.first) {
+            Some(snapshot) => (snapshot, id),
+            None => (pinned.lock().get(id, group, now_ms)?, id),
+        },
+    };
+    let page = read_page(&snapshot, &scan_request);
+    let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
+    // Release the snapshot after its last page. Also release it if its first page failed,
+    // because the client never learns the id. A view of several shards stays open, because
+    // `release` does not know its id.
+    if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
+        pinned.lock().release(id);
     }
-
-    /// Releases a pinned read snapshot. Unknown ids are ignored.
-    pub fn close_scan_snapshot(&self, id: u64) {
-        self.scan_snapshots().lock().release(id);
-    }
-
-    /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
-    pub fn expire_scan_snapshots(&self, now_ms: u64) {
-        self.scan_snapshots().lock().expire(now_ms);
-    }
+    let (page, has_more) = page?;
+    page.finish(
+        out,
+        ScanPageHeader {
+            revision: snapshot.revision(),
+            has_more,
+            snapshot_id: if has_more { id } else { NO_ID },
+        },
+    );
+    Ok(())
 }
 
 /// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,

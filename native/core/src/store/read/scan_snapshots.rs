@@ -29,7 +29,7 @@ struct PinnedSnapshot {
 }
 
 impl ScanSnapshots {
-    pub(in crate::store) fn new(seed: u64, limits: StoreLimits) -> ScanSnapshots {
+    pub fn new(seed: u64, limits: StoreLimits) -> ScanSnapshots {
         ScanSnapshots {
             pinned: FxHashMap::default(),
             seed,
@@ -38,17 +38,13 @@ impl ScanSnapshots {
         }
     }
 
-    pub(in crate::store) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.pinned.len()
     }
 
     /// Pins a snapshot and returns its id. At the limit, fails with `TooManySnapshots` rather than
     /// evicting the snapshot of a running scan.
-    pub(in crate::store) fn pin(
-        &mut self,
-        snapshot: ReadSnapshot,
-        now_ms: u64,
-    ) -> Result<u64, StoreError> {
+    pub fn pin(&mut self, snapshot: ReadSnapshot, now_ms: u64) -> Result<u64, StoreError> {
         self.expire(now_ms);
         if self.pinned.len() >= self.limits.read_snapshots_max {
             return Err(StoreError::TooManySnapshots);
@@ -81,12 +77,7 @@ impl ScanSnapshots {
 
     /// Returns the snapshot with this id, and resets its idle time. Fails if it has expired, or
     /// belongs to a Raft group other than `group`.
-    pub(in crate::store) fn get(
-        &mut self,
-        id: u64,
-        group: u32,
-        now_ms: u64,
-    ) -> Result<ReadSnapshot, StoreError> {
+    pub fn get(&mut self, id: u64, group: u32, now_ms: u64) -> Result<ReadSnapshot, StoreError> {
         self.expire(now_ms);
         match self.pinned.get_mut(&id) {
             Some(pinned) if pinned.snapshot.group() == group => {
@@ -97,12 +88,12 @@ impl ScanSnapshots {
         }
     }
 
-    pub(in crate::store) fn release(&mut self, id: u64) {
+    pub fn release(&mut self, id: u64) {
         self.pinned.remove(&id);
     }
 
     /// Releases the snapshots that have been idle for too long.
-    pub(in crate::store) fn expire(&mut self, now_ms: u64) {
+    pub fn expire(&mut self, now_ms: u64) {
         let idle_ms = self.limits.read_snapshot_idle_ms;
         self.pinned
             .retain(|_, pinned| now_ms.saturating_sub(pinned.last_used_ms) <= idle_ms);

@@ -18,11 +18,11 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rustc_hash::FxHashMap;
 
 use super::group_state::encode_applied;
-use crate::store::db::keys::{StoredValue, data_prefix};
-use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::{AppliedPosition, Export, KeyRange, Store, StoreError};
+use super::published::PublishedGroups;
+use crate::store::{AppliedPosition, Export, KeyRange, StoreError};
 
 /// The work of one `IncrementalDigest::advance`, which takes a few milliseconds. Each row counts
 /// as its size plus `ROW_COST_BYTES`, because visiting it has a cost of its own.
@@ -36,7 +36,7 @@ const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 /// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
 /// write advances, equals `sequence`. A flush also drops it, so that the next digest checks the
 /// rows as they are on disk.
-pub(in crate::store) struct CachedDigest {
+struct CachedDigest {
     group: u32,
     sequence: u64,
     applied: AppliedPosition,
@@ -97,23 +97,29 @@ impl IncrementalDigest {
     }
 }
 
-impl Store {
-    /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
-    /// on all replicas at that position. Without a valid `CachedDigest`, this reads every row of
-    /// the group, possibly from disk. Log entries whose effects are not yet written to RocksDB are
-    /// not included. A group without state on this node yields the default position and an empty
-    /// string.
-    pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
+#[derive(Default)]
+pub(in crate::store) struct Digests {
+    cached: Mutex<Option<CachedDigest>>,
+    /// The digests that consistency checks are computing, by group.
+    started: Mutex<FxHashMap<u32, IncrementalDigest>>,
+}
+
+impl Digests {
+    pub fn digest(
+        &self,
+        published: &PublishedGroups,
+        group: u32,
+    ) -> Result<(AppliedPosition, String), StoreError> {
         // Read the sequence number before `compute_digest` takes its RocksDB snapshot. A write in
         // between then only causes a later cache miss, not a wrong result.
-        let sequence = self.database().db.latest_sequence_number();
-        if let Some(cached) = &*self.cached_digest.lock()
+        let sequence = published.latest_sequence_number();
+        if let Some(cached) = &*self.cached.lock()
             && (cached.group, cached.sequence) == (group, sequence)
         {
             return Ok((cached.applied, cached.digest.clone()));
         }
-        let (applied, digest) = self.compute_digest(group)?;
-        *self.cached_digest.lock() = Some(CachedDigest {
+        let (applied, digest) = compute_digest(published, group)?;
+        *self.cached.lock() = Some(CachedDigest {
             group,
             sequence,
             applied,
@@ -122,64 +128,37 @@ impl Store {
         Ok((applied, digest))
     }
 
-    fn compute_digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
-        let Some(export) = self.export(group) else {
-            return Ok((AppliedPosition::default(), String::new()));
-        };
-        let (applied, digest) = (export.applied(), IncrementalDigest::new(export));
-        loop {
-            if let Some(digest) = digest.advance()? {
-                return Ok((applied, digest));
-            }
-        }
-    }
-
-    /// Starts a digest of the group's applied state, which replaces any earlier one of the group.
-    /// Later writes do not affect it. Returns the applied index that it describes, or 0 if the
-    /// group has no state on this node. Does no I/O.
-    pub fn start_digest(&self, group: u32) -> u64 {
-        let Some(export) = self.export(group) else {
-            return 0;
-        };
+    pub fn start(&self, group: u32, export: Export) -> u64 {
         let index = export.applied().index;
         let digest = IncrementalDigest::new(export);
-        self.started_digests.lock().insert(group, digest);
+        self.started.lock().insert(group, digest);
         index
     }
 
-    pub fn started_digest(&self, group: u32) -> Option<IncrementalDigest> {
-        self.started_digests.lock().get(&group).cloned()
+    pub fn started(&self, group: u32) -> Option<IncrementalDigest> {
+        self.started.lock().get(&group).cloned()
     }
 
-    /// Releases the RocksDB snapshot of the group's digest, if one was started.
-    pub fn stop_digest(&self, group: u32) {
-        self.started_digests.lock().remove(&group);
+    pub fn stop(&self, group: u32) {
+        self.started.lock().remove(&group);
     }
 
-    /// Fault injection: flips a bit of a key's value, durably and without a log entry. Returns
-    /// false if the group has no such key, or its value is empty.
-    pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, StoreError> {
-        let _writer = self.writer.lock();
-        let Some(snapshot) = self.read_snapshot(group) else {
-            return Ok(false);
-        };
-        let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
-        let Some(mut row) = snapshot.get(&prefix, key)?.map(|row| row.to_vec()) else {
-            return Ok(false);
-        };
-        if StoredValue::parse(&row)?.bytes.is_empty() {
-            return Ok(false);
+    pub fn clear_cache(&self) {
+        *self.cached.lock() = None;
+    }
+}
+
+fn compute_digest(
+    published: &PublishedGroups,
+    group: u32,
+) -> Result<(AppliedPosition, String), StoreError> {
+    let Ok(export) = published.snapshot(group).map(Export::new) else {
+        return Ok((AppliedPosition::default(), String::new()));
+    };
+    let (applied, digest) = (export.applied(), IncrementalDigest::new(export));
+    loop {
+        if let Some(digest) = digest.advance()? {
+            return Ok((applied, digest));
         }
-        *row.last_mut().expect("the value is not empty") ^= 1;
-        let mut batch = WriteBatchBuilder::default();
-        batch.start();
-        batch.put(&prefix, key, /* value_header */ &[], &row);
-        let visible_from = self.database.db.latest_sequence_number() + 1;
-        self.row_cache
-            .record_writes([&[&prefix[..], key].concat()[..]], visible_from);
-        self.database
-            .write(batch.finish(), /* no_slowdown */ false)?;
-        self.flush_memtables()?;
-        Ok(true)
     }
 }

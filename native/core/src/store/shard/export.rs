@@ -5,7 +5,7 @@ use rocksdb::ReadOptions;
 
 use crate::store::db::keys::{KEYSPACE_ID_BYTES, RowRange};
 use crate::store::read::read_snapshot::ReadSnapshot;
-use crate::store::{AppliedPosition, KeyRange, Store, StoreError};
+use crate::store::{AppliedPosition, KeyRange, StoreError};
 
 /// A resumable iterator over a group's rows at one point in time. Like any `ReadSnapshot`, it keeps
 /// the database open and prevents overwritten rows from being reclaimed.
@@ -16,24 +16,8 @@ pub struct Export {
     remaining_ranges: Vec<RowRange>,
 }
 
-impl Store {
-    /// Starts an export of the group's applied state. Log entries whose effects are not yet written
-    /// to RocksDB are not included. Returns `None` if the group has no state on this node.
-    pub fn export(&self, group: u32) -> Option<Export> {
-        self.read_snapshot(group).map(Export::new)
-    }
-
-    /// Like `export`, but reads the group's state from a cross-shard snapshot: a point-in-time view
-    /// of several shards (groups). Returns `None` if this node does not hold that view of the
-    /// group.
-    pub fn export_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Option<Export> {
-        self.cross_shard_snapshot_for_group(snapshot_id, group)
-            .map(Export::new)
-    }
-}
-
 impl Export {
-    fn new(snapshot: ReadSnapshot) -> Export {
+    pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
         let remaining_ranges = snapshot
             .descriptor()
             .row_ranges()

@@ -3,8 +3,10 @@
 
 use rocksdb::DB;
 
+use super::descriptor::RangeDescriptor;
 use crate::store::db::database::read_metadata_rows;
-use crate::store::db::keys::{parse_state_key, parse_tombstone_key};
+use crate::store::db::keys::{parse_state_key, parse_tombstone_key, state_key};
+use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, RealTime, StoreError};
 
 const FORMAT_VERSION: u8 = 2;
@@ -169,4 +171,20 @@ pub(in crate::store) fn read_tombstones(db: &DB) -> Result<Vec<(u32, Tombstone)>
     found
         .map(|(group, tombstone)| Ok((group, tombstone?)))
         .collect()
+}
+
+/// Adds the row with a group's `GroupState` to `batch`.
+pub(in crate::store) fn put_group_state(
+    batch: &mut WriteBatchBuilder,
+    group: u32,
+    descriptor: &RangeDescriptor,
+    applied: AppliedPosition,
+) {
+    let state = GroupState {
+        data_keyspace: descriptor.data_keyspace.id(),
+        group_keyspace: descriptor.group_keyspace.id(),
+        key_range: KeyRange::clone(&descriptor.key_range),
+        applied,
+    };
+    batch.put_metadata(&state_key(group), &state.encode());
 }

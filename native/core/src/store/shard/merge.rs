@@ -8,13 +8,17 @@
 //! A client that retries a write from a dropped session receives a "session expired" error, so the
 //! write is never applied as a new one.
 
+use super::published::PublishedGroups;
+use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, StoredValue,
-    data_and_timer_row_ranges, data_prefix, group_prefix, log_base_key, state_key,
+    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_and_timer_row_ranges,
+    data_prefix, log_base_key, state_key, tagged_row_range,
 };
+use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::is_lock_expiry;
-use crate::store::{AppliedPosition, KeyRange, RealTime, StagedState, Store, StoreError};
+use crate::store::txn::participant::resolve_txn_locks_offline;
+use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StagedState, StoreError};
 
 const BATCH_BYTES: usize = 1024 * 1024;
 
@@ -27,218 +31,180 @@ pub enum Deadlines {
     Remaining,
 }
 
-impl AppliedPosition {
-    /// Returns the field-wise maximum of two positions. A log that continues from it reuses no
-    /// index, term or revision of either.
-    pub fn max_with(self, other: AppliedPosition) -> AppliedPosition {
-        AppliedPosition {
-            index: self.index.max(other.index),
-            term: self.term.max(other.term),
-            time: self.time.max(other.time),
-            real_time: RealTime {
-                downtime: self.real_time.downtime.max(other.real_time.downtime),
-                unix_time: self.real_time.unix_time.max(other.real_time.unix_time),
-            },
-            revision: self.revision.max(other.revision),
-            cluster_id: self.cluster_id,
+/// Implements `Store::stage_shard_for_merge`.
+pub(in crate::store) fn stage_shard(
+    database: &Database,
+    published: &PublishedGroups,
+    merged: &StagedState,
+    key_range: &KeyRange,
+    is_meta_group: bool,
+) -> Result<StagedState, StoreError> {
+    let group_keyspace = match is_meta_group {
+        true => merged.group_keyspace.clone(),
+        false => published.lock().keyspaces.allocate(),
+    };
+    let data_keyspace = match key_range.system {
+        // This group has only system keys (cluster metadata), which describe the placement of
+        // the old shards. They are obsolete after the merge, so they go into a scratch
+        // keyspace.
+        true => published.lock().keyspaces.allocate(),
+        false => merged.data_keyspace.clone(),
+    };
+    for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
+        if database.has_rows(&from, &end)? {
+            database.delete_rows(&from, &end)?;
         }
     }
+    Ok(StagedState {
+        data_keyspace,
+        group_keyspace,
+    })
 }
 
-impl Store {
-    /// Returns the keyspaces into which to load one shard. Its client keys go into the data
-    /// keyspace of `merged`. Set `is_meta_group` for the group that remains after the merge. The
-    /// sessions and other per-group rows of any other shard go into a scratch keyspace, which the
-    /// merged group does not use.
-    ///
-    /// Load a parent shard before the children that were split off from it. If the parent's state
-    /// predates the split, it has stale copies of a child's keys. Staging the child deletes them,
-    /// along with all other rows in `key_range`.
-    pub fn stage_shard_for_merge(
-        &self,
-        merged: &StagedState,
-        key_range: &KeyRange,
-        is_meta_group: bool,
-    ) -> Result<StagedState, StoreError> {
-        let _writer_lock = self.writer.lock();
-        let group_keyspace = match is_meta_group {
-            true => merged.group_keyspace.clone(),
-            false => self.published.lock().keyspaces.allocate(),
-        };
-        let data_keyspace = match key_range.system {
-            // This group has only system keys (cluster metadata), which describe the placement of
-            // the old shards. They are obsolete after the merge, so they go into a scratch
-            // keyspace.
-            true => self.published.lock().keyspaces.allocate(),
-            false => merged.data_keyspace.clone(),
-        };
-        for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
-            if self.database.has_rows(&from, &end)? {
-                self.database.delete_rows(&from, &end)?;
-            }
-        }
-        Ok(StagedState {
-            data_keyspace,
-            group_keyspace,
-        })
-    }
-
-    /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
-    /// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
-    /// keys for which `owns_key` is true are changed.
-    fn rebase_expiry_times(
-        &self,
-        group: u32,
-        ttl_shift_ms: u64,
-        lock_shift_ms: u64,
-        owns_key: impl Fn(&[u8]) -> bool,
-    ) -> Result<(), StoreError> {
-        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let keyspace = snapshot.descriptor().data_keyspace.id();
-        // Find the keys with a TTL through their timer rows, which schedule their expiry.
-        let [.., timer_rows] = snapshot.descriptor().row_ranges();
-        let mut timers = snapshot.iterator(timer_rows);
-        timers.seek_to_first();
-        let mut batch = WriteBatchBuilder::default();
-        while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.valid() {
-            batch.start();
-            while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
-                let key = &key[PREFIX_BYTES..];
-                // Only the value's expiry time is shifted. The timer row is left unchanged, because
-                // a timer that fires early is rescheduled.
-                if let Some(row) = snapshot
-                    .get(&data_prefix(keyspace), key)?
-                    .filter(|_| owns_key(key))
-                {
-                    let stored = StoredValue::parse(&row)?;
-                    let shift_ms = match is_lock_expiry(stored.expires_at) {
-                        _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
-                        true => lock_shift_ms,
-                        false => ttl_shift_ms,
-                    };
-                    let expires_at = stored.expires_at.saturating_add(shift_ms);
-                    batch.put_value(
-                        &data_prefix(keyspace),
-                        key,
-                        StoredValue {
-                            expires_at,
-                            ..stored
-                        },
-                    );
-                }
-                timers.next();
-            }
-            self.database
-                .write(batch.finish(), /* no_slowdown */ false)?;
-        }
-        Ok(timers.status()?)
-    }
-
-    /// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
-    /// to the new shard, so this puts each shard before those that were split off from it.
-    fn shards_in_order(&self) -> Vec<(u32, KeyRange)> {
-        let with_range = |group| {
-            let (key_range, _size) = self.key_range_and_size(group)?;
-            Some((group, key_range))
-        };
-        let mut shards: Vec<_> = self.groups().into_iter().filter_map(with_range).collect();
-        shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
-        shards
-    }
-
-    /// Deletes the client sessions of `merged`, and their stored results.
-    ///
-    /// SAFETY: a write that is in the merged data is not applied again.
-    /// Claim:   no session of a store with several groups survives the merge.
-    /// Why:     a session of the meta group can write to any shard, and the groups may have been
-    ///          captured at different times. The session may thus predate a write in the data, and
-    ///          would accept its retry as new. It may also report a write that the data lacks.
-    /// Tested:  tests/engine/merge.rs
-    fn delete_sessions(&self, merged: &StagedState) -> Result<(), StoreError> {
-        let prefix = group_prefix(merged.group_keyspace.id());
-        for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG] {
-            let [from, end] = [tag, tag + 1].map(|tag| [&prefix[..], &[tag]].concat());
-            self.database.delete_rows(&from, &end)?;
-        }
-        Ok(())
-    }
-
-    /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
-    /// all other groups. Afterwards, call `override_applied_position` to store where the new Raft
-    /// log starts, and close the store.
-    pub fn merge_shards(
-        &self,
-        group: u32,
-        merged: &StagedState,
-        deadlines: Deadlines,
-    ) -> Result<(), StoreError> {
-        let groups = self.groups();
-        let applied = groups.iter().map(|group| self.applied(*group));
-        let mut applied = applied
-            .reduce(AppliedPosition::max_with)
-            .unwrap_or_default();
-        // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
-        // leader credits the time since then. With a Unix time of zero, it credits nothing.
-        let latest_unix_time = applied.real_time.unix_time;
-        let with_ttls = groups
-            .iter()
-            .filter(|group| self.earliest_expiry(**group).is_some());
-        let unix_times = with_ttls.map(|group| self.applied(*group).real_time.unix_time);
-        applied.real_time.unix_time = match deadlines {
-            Deadlines::Absolute => unix_times
-                .filter(|time| *time != 0)
-                .min()
-                .unwrap_or(latest_unix_time),
-            Deadlines::Remaining => 0,
-        };
-        let shards = self.shards_in_order();
-        for (index, (shard, key_range)) in shards.iter().enumerate() {
-            // The loaded state of a shard may predate one of its splits. Its range then still
-            // includes keys that belong to a *descendant*, a shard that was split off from it. Its
-            // transaction locks and expiry timers must not affect those keys.
-            let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
-            let descendants: Vec<_> = descendants
-                .filter(|descendant| key_range.contains(&descendant.start))
-                .collect();
-            let owns_key = |key: &[u8]| {
-                !descendants
-                    .iter()
-                    .any(|descendant| descendant.contains_client_key(key))
-            };
-            // Finish the cross-shard transactions that have locked this shard's keys.
-            self.resolve_txn_locks_offline(*shard, owns_key)?;
-            let position = self.applied(*shard);
-            // A shard whose last record is later has already counted a part of that credit.
-            let counted_ms = match (deadlines, position.real_time.unix_time) {
-                (Deadlines::Remaining, _) => 0,
-                (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
-                (Deadlines::Absolute, unix_time) => {
-                    unix_time.saturating_sub(applied.real_time.unix_time)
-                }
-            };
-            let ttl_shift_ms =
-                applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
-            self.rebase_expiry_times(*shard, ttl_shift_ms, applied.time - position.time, owns_key)?;
-        }
-        if groups.len() > 1 {
-            self.delete_sessions(merged)?;
-        }
-        let mut batch = WriteBatchBuilder::default();
+/// Each shard measures expiry by its own clocks, and the merged group continues from the latest
+/// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
+/// keys for which `owns_key` is true are changed.
+fn rebase_expiry_times(
+    database: &Database,
+    snapshot: &ReadSnapshot,
+    ttl_shift_ms: u64,
+    lock_shift_ms: u64,
+    owns_key: impl Fn(&[u8]) -> bool,
+) -> Result<(), StoreError> {
+    let keyspace = snapshot.descriptor().data_keyspace.id();
+    // Find the keys with a TTL through their timer rows, which schedule their expiry.
+    let [.., timer_rows] = snapshot.descriptor().row_ranges();
+    let mut timers = snapshot.iterator(timer_rows);
+    timers.seek_to_first();
+    let mut batch = WriteBatchBuilder::default();
+    while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.valid() {
         batch.start();
-        for other in groups.into_iter().filter(|other| *other != group) {
-            batch.delete(&METADATA_PREFIX, &state_key(other));
-            // The log base is the stored position after which a group's Raft log starts.
-            batch.delete(&METADATA_PREFIX, &log_base_key(other));
+        while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
+            let key = &key[PREFIX_BYTES..];
+            // Only the value's expiry time is shifted. The timer row is left unchanged, because
+            // a timer that fires early is rescheduled.
+            if let Some(row) = snapshot
+                .get(&data_prefix(keyspace), key)?
+                .filter(|_| owns_key(key))
+            {
+                let stored = StoredValue::parse(&row)?;
+                let shift_ms = match is_lock_expiry(stored.expires_at) {
+                    _ if snapshot.applied().clock().has_passed(stored.expires_at) => 0,
+                    true => lock_shift_ms,
+                    false => ttl_shift_ms,
+                };
+                let expires_at = stored.expires_at.saturating_add(shift_ms);
+                batch.put_value(
+                    &data_prefix(keyspace),
+                    key,
+                    StoredValue {
+                        expires_at,
+                        ..stored
+                    },
+                );
+            }
+            timers.next();
         }
-        self.database
-            .write(batch.finish(), /* no_slowdown */ false)?;
-        self.install_state(
-            group,
-            merged,
-            // The default range covers all keys.
-            KeyRange::default(),
-            applied,
-            /* log_base */ &[],
-        )
+        database.write(batch.finish(), /* no_slowdown */ false)?;
     }
+    Ok(timers.status()?)
+}
+
+/// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
+/// to the new shard, so this puts each shard before those that were split off from it.
+fn shards_in_order(published: &PublishedGroups) -> Vec<(u32, KeyRange)> {
+    let with_range = |group| Some((group, published.descriptor(group)?.key_range.clone()));
+    let mut shards: Vec<_> = published
+        .groups()
+        .into_iter()
+        .filter_map(with_range)
+        .collect();
+    shards.sort_by_key(|(group, key_range)| (key_range.start.clone(), *group));
+    shards
+}
+
+/// Deletes the client sessions of `merged`, and their stored results.
+///
+/// SAFETY: a write that is in the merged data is not applied again.
+/// Claim:   no session of a store with several groups survives the merge.
+/// Why:     a session of the meta group can write to any shard, and the groups may have been
+///          captured at different times. The session may thus predate a write in the data, and
+///          would accept its retry as new. It may also report a write that the data lacks.
+/// Tested:  tests/engine/merge.rs
+fn delete_sessions(database: &Database, merged: &StagedState) -> Result<(), StoreError> {
+    for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG] {
+        let (from, end) = tagged_row_range(merged.group_keyspace.id(), tag);
+        database.delete_rows(&from, &end)?;
+    }
+    Ok(())
+}
+
+/// Prepares `merged` to be installed as the state of `group`, and deletes the state of all other
+/// groups. Returns the position from which the merged group continues.
+pub(in crate::store) fn merge_rows(
+    database: &Database,
+    published: &PublishedGroups,
+    has_ttls: impl Fn(u32) -> bool,
+    group: u32,
+    merged: &StagedState,
+    deadlines: Deadlines,
+) -> Result<AppliedPosition, StoreError> {
+    let groups = published.groups();
+    let applied = groups.iter().map(|group| published.applied(*group));
+    let mut applied = applied
+        .reduce(AppliedPosition::max_with)
+        .unwrap_or_default();
+    // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
+    // leader credits the time since then. With a Unix time of zero, it credits nothing.
+    let latest_unix_time = applied.real_time.unix_time;
+    let with_ttls = groups.iter().filter(|group| has_ttls(**group));
+    let unix_times = with_ttls.map(|group| published.applied(*group).real_time.unix_time);
+    applied.real_time.unix_time = match deadlines {
+        Deadlines::Absolute => unix_times
+            .filter(|time| *time != 0)
+            .min()
+            .unwrap_or(latest_unix_time),
+        Deadlines::Remaining => 0,
+    };
+    let shards = shards_in_order(published);
+    for (index, (shard, key_range)) in shards.iter().enumerate() {
+        // The loaded state of a shard may predate one of its splits. Its range then still
+        // includes keys that belong to a *descendant*, a shard that was split off from it. Its
+        // transaction locks and expiry timers must not affect those keys.
+        let descendants = shards[index + 1..].iter().map(|(_, descendant)| descendant);
+        let descendants: Vec<_> = descendants
+            .filter(|descendant| key_range.contains(&descendant.start))
+            .collect();
+        let owns_key = |key: &[u8]| {
+            !descendants
+                .iter()
+                .any(|descendant| descendant.contains_client_key(key))
+        };
+        // Finish the cross-shard transactions that have locked this shard's keys.
+        resolve_txn_locks_offline(database, published, *shard, owns_key)?;
+        let position = published.applied(*shard);
+        // A shard whose last record is later has already counted a part of that credit.
+        let counted_ms = match (deadlines, position.real_time.unix_time) {
+            (Deadlines::Remaining, _) => 0,
+            (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
+            (Deadlines::Absolute, unix_time) => {
+                unix_time.saturating_sub(applied.real_time.unix_time)
+            }
+        };
+        let ttl_shift_ms = applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
+        let lock_shift_ms = applied.time - position.time;
+        let snapshot = published.snapshot(*shard)?;
+        rebase_expiry_times(database, &snapshot, ttl_shift_ms, lock_shift_ms, owns_key)?;
+    }
+    if groups.len() > 1 {
+        delete_sessions(database, merged)?;
+    }
+    let mut batch = WriteBatchBuilder::started();
+    for other in groups.into_iter().filter(|other| *other != group) {
+        batch.delete(&METADATA_PREFIX, &state_key(other));
+        // The log base is the stored position after which a group's Raft log starts.
+        batch.delete(&METADATA_PREFIX, &log_base_key(other));
+    }
+    database.write(batch.finish(), /* no_slowdown */ false)?;
+    Ok(applied)
 }

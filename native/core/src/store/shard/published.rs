@@ -5,48 +5,116 @@
 
 use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::descriptor::RangeDescriptor;
-use super::group_state::Tombstone;
+use super::group_state::{Tombstone, read_group_states, read_tombstones};
 use super::split::{SplitChild, SplitOff};
-use crate::store::apply::writer::ClosedBatch;
+use crate::store::db::database::Database;
 use crate::store::db::keys::RowRange;
 use crate::store::db::keyspace::{Garbage, Keyspace, Keyspaces};
-use crate::store::{AppliedPosition, KeyRange};
+use crate::store::db::orphans::find_orphans;
+use crate::store::txn::lock_table::TxnLocks;
+use crate::store::{AppliedPosition, KeyRange, ReadSnapshot, StoreError};
+
+/// Shares the published state between threads, and pairs it with RocksDB snapshots.
+pub(in crate::store) struct PublishedGroups {
+    database: Arc<Database>,
+    state: Mutex<PublishedState>,
+}
+
+impl PublishedGroups {
+    pub fn new(database: Arc<Database>, state: PublishedState) -> PublishedGroups {
+        let state = Mutex::new(state);
+        PublishedGroups { database, state }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, PublishedState> {
+        self.state.lock()
+    }
+
+    /// Returns the groups that have state, in ascending order.
+    pub fn groups(&self) -> Vec<u32> {
+        let published = self.lock();
+        let groups = published.groups.iter();
+        let applied = groups.filter(|(_, published_group)| published_group.applied.index > 0);
+        let mut groups: Vec<u32> = applied.map(|(group, _)| *group).collect();
+        groups.sort_unstable();
+        groups
+    }
+
+    pub fn applied(&self, group: u32) -> AppliedPosition {
+        let applied = self.lock().groups.get(&group).map(|state| state.applied);
+        applied.unwrap_or_default()
+    }
+
+    pub fn descriptor(&self, group: u32) -> Option<Arc<RangeDescriptor>> {
+        Some(self.lock().group_with_state(group)?.descriptor.clone())
+    }
+
+    pub fn txn_locks(&self, group: u32) -> Arc<TxnLocks> {
+        let descriptor = self.descriptor(group);
+        descriptor.map_or_else(Arc::default, |descriptor| descriptor.txn_locks.clone())
+    }
+
+    /// Returns the RocksDB sequence number that a new snapshot would have.
+    pub fn latest_sequence_number(&self) -> u64 {
+        self.database.db.latest_sequence_number()
+    }
+
+    /// Takes a snapshot of the group. Fails with `WrongShard` if it has no state on this node.
+    pub fn snapshot(&self, group: u32) -> Result<ReadSnapshot, StoreError> {
+        let published = self.lock();
+        let snapshot = ReadSnapshot::pin(&self.database);
+        let sequence_number = snapshot.sequence_number();
+        // `published` describes each group as of the last finished RocksDB write. A write in
+        // progress may already be visible to the RocksDB snapshot; in that case, use the group's
+        // state after that write.
+        let pending = published.pending_write.as_ref();
+        let visible_write = pending.filter(|pending| sequence_number >= pending.visible_from);
+        let (descriptor, applied) = match visible_write.and_then(|pending| pending.state_of(group))
+        {
+            Some(written) => written,
+            None => {
+                let state = published.group_with_state(group);
+                let state = state.ok_or(StoreError::WrongShard)?;
+                (state.descriptor.clone(), state.applied)
+            }
+        };
+        Ok(ReadSnapshot::new(snapshot, group, descriptor, applied))
+    }
+}
 
 #[derive(Default)]
 pub(in crate::store) struct PublishedState {
     /// The groups that have state, or are about to execute their first log entry.
-    pub(in crate::store) groups: FxHashMap<u32, PublishedGroup>,
+    pub groups: FxHashMap<u32, PublishedGroup>,
     /// Marks the groups whose replica was removed from this node.
-    pub(in crate::store) tombstones: FxHashMap<u32, Tombstone>,
+    pub tombstones: FxHashMap<u32, Tombstone>,
     /// The groups that shard splits have created on this node. They wait here until the caller
     /// collects them with `Store::take_split_children`.
-    pub(in crate::store) split_children: Vec<SplitChild>,
+    pub split_children: Vec<SplitChild>,
     /// The groups that may have writes which a crash would lose. RocksDB's WAL is off, so a write
     /// is durable only after a memtable flush.
-    pub(in crate::store) unflushed_groups: FxHashSet<u32>,
+    pub unflushed_groups: FxHashSet<u32>,
     /// Allocates keyspaces (numeric prefixes of RocksDB keys). Also queues the deletion of rows
     /// (RocksDB keys with their values) that no group owns any more.
-    pub(in crate::store) keyspaces: Keyspaces,
-    pub(in crate::store) pending_write: Option<PendingWrite>,
+    pub keyspaces: Keyspaces,
+    pub pending_write: Option<PendingWrite>,
 }
 
 /// The RocksDB write in progress. A reader may take a RocksDB snapshot that already contains this
 /// write before the write is published. Such a reader must use the group states given here.
 pub(in crate::store) struct PendingWrite {
     /// The lowest RocksDB sequence number at which a snapshot contains the write.
-    pub(in crate::store) visible_from: u64,
+    pub visible_from: u64,
     /// The id of each affected group, with its state after the write.
-    pub(in crate::store) groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
+    pub groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
 }
 
 impl PendingWrite {
-    pub(in crate::store) fn state_of(
-        &self,
-        group: u32,
-    ) -> Option<(Arc<RangeDescriptor>, AppliedPosition)> {
+    pub fn state_of(&self, group: u32) -> Option<(Arc<RangeDescriptor>, AppliedPosition)> {
         let mut groups = self.groups.iter();
         let found = groups.find(|(id, ..)| *id == group);
         found.map(|(_, descriptor, applied)| (descriptor.clone(), *applied))
@@ -56,16 +124,88 @@ impl PendingWrite {
 #[derive(Clone, Default)]
 pub(in crate::store) struct PublishedGroup {
     /// The group's key range, keyspaces and transaction locks.
-    pub(in crate::store) descriptor: Arc<RangeDescriptor>,
-    pub(in crate::store) applied: AppliedPosition,
+    pub descriptor: Arc<RangeDescriptor>,
+    pub applied: AppliedPosition,
     /// The applied index that would survive a crash.
-    pub(in crate::store) flushed_index: u64,
+    pub flushed_index: u64,
 }
 
 impl PublishedState {
+    /// Reads the state of all groups when the store is opened.
+    pub fn load(database: &Database) -> Result<PublishedState, StoreError> {
+        let groups = read_group_states(&database.db)?;
+        let mut published = PublishedState {
+            // These tombstones mark the groups whose replica was removed from this node.
+            tombstones: read_tombstones(&database.db)?.into_iter().collect(),
+            ..PublishedState::default()
+        };
+        // Queue the rows that no group owns for deletion. A keyspace is a numeric prefix of RocksDB
+        // keys. Each group has one for its data, and one for its client sessions and other state.
+        for (keyspace_id, rows) in find_orphans(&database.db, &groups)? {
+            let keyspace = published.keyspaces.register_existing(keyspace_id);
+            published.keyspaces.add_garbage(Garbage {
+                keyspace,
+                rows,
+                // The write that orphaned the rows is durable, so a crash cannot make them needed
+                // again.
+                is_durably_orphaned: true,
+            });
+        }
+        let mut keyspaces: FxHashMap<u32, Keyspace> = FxHashMap::default();
+        for (group, state) in groups {
+            let [data_keyspace, group_keyspace] =
+                [state.data_keyspace, state.group_keyspace].map(|keyspace_id| {
+                    let register = || published.keyspaces.register_existing(keyspace_id);
+                    keyspaces
+                        .entry(keyspace_id)
+                        .or_insert_with(register)
+                        .clone()
+                });
+            // The keys that cross-shard transactions have locked.
+            let txn_locks = TxnLocks::load(database, state.group_keyspace)?;
+            let descriptor = RangeDescriptor::new(data_keyspace, group_keyspace, state.key_range);
+            published.install(group, descriptor.with_txn_locks(txn_locks), state.applied);
+        }
+        Ok(published)
+    }
+
+    /// Switches readers to a flushed state of the group, and discards the rows of its old state.
+    pub fn install(
+        &mut self,
+        group: u32,
+        descriptor: Arc<RangeDescriptor>,
+        applied: AppliedPosition,
+    ) {
+        // The installed state supersedes one from a split that the caller has yet to collect.
+        self.split_children.retain(|child| child.group != group);
+        let published_group = PublishedGroup {
+            descriptor,
+            applied,
+            flushed_index: applied.index,
+        };
+        if let Some(replaced) = self.groups.insert(group, published_group) {
+            self.discard_group_rows(&replaced.descriptor);
+        }
+    }
+
+    /// Replaces the group with its tombstone, which must be flushed, and discards its rows.
+    pub fn remove(&mut self, group: u32, tombstone: Tombstone) {
+        self.tombstones.insert(group, tombstone);
+        self.unflushed_groups.remove(&group);
+        // If a split has just created this group, it must no longer be reported as new.
+        self.split_children.retain(|child| child.group != group);
+        if let Some(published_group) = self.groups.remove(&group) {
+            self.discard_group_rows(&published_group.descriptor);
+        }
+    }
+
+    pub fn has_or_had_replica(&self, group: u32) -> bool {
+        self.group_with_state(group).is_some() || self.tombstones.contains_key(&group)
+    }
+
     /// Registers a group that has no state yet, before its first log entry is executed. Returns its
     /// new descriptor.
-    pub(in crate::store) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
+    pub fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
         let keyspace = self.keyspaces.allocate();
         // A group has one keyspace for its key-value data, and one for its own rows, such as client
         // sessions. They differ only once a split makes groups share their data keyspace.
@@ -83,29 +223,18 @@ impl PublishedState {
     }
 
     /// Returns `None` if the group has no state on this node.
-    pub(in crate::store) fn group_with_state(&self, group: u32) -> Option<&PublishedGroup> {
+    pub fn group_with_state(&self, group: u32) -> Option<&PublishedGroup> {
         let published_group = self.groups.get(&group);
         published_group.filter(|published_group| published_group.applied.index > 0)
     }
 
-    pub(in crate::store) fn applied(&self, group: u32) -> AppliedPosition {
-        let published_group = self.groups.get(&group);
-        published_group.map_or(AppliedPosition::default(), |published_group| {
-            published_group.applied
-        })
-    }
-
     /// Publishes the effects of a group's log entries after they have been written to RocksDB.
-    /// `written_batch` describes those entries, and its `split_off` is set if they end with a shard
-    /// split.
-    pub(in crate::store) fn on_batch_written(&mut self, written_batch: ClosedBatch) {
-        let ClosedBatch {
-            group,
-            applied,
-            descriptor,
-            split_off,
-            ..
-        } = written_batch;
+    /// `split_off` is set if they end with a shard split.
+    pub fn on_batch_written(
+        &mut self,
+        (group, descriptor, applied): (u32, Arc<RangeDescriptor>, AppliedPosition),
+        split_off: Option<SplitOff>,
+    ) {
         let published_group = self.groups.entry(group).or_default();
         (published_group.descriptor, published_group.applied) = (descriptor, applied);
         self.unflushed_groups.insert(group);
@@ -135,12 +264,7 @@ impl PublishedState {
     /// keyspace, the whole keyspace is deleted. `is_durably_orphaned` is true if the write by
     /// which the group gave up the rows is flushed to disk. Until then, a crash could undo that
     /// write.
-    pub(in crate::store) fn discard_rows(
-        &mut self,
-        keyspace: &Keyspace,
-        rows: RowRange,
-        is_durably_orphaned: bool,
-    ) {
+    fn discard_rows(&mut self, keyspace: &Keyspace, rows: RowRange, is_durably_orphaned: bool) {
         let mut groups = self.groups.values();
         let is_shared =
             groups.any(|published_group| published_group.descriptor.uses_keyspace(keyspace));
@@ -154,22 +278,14 @@ impl PublishedState {
 
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
-    pub(in crate::store) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
+    fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
         let [group_rows, data_rows, expiry_timer_rows] = descriptor.row_ranges();
-        self.discard_rows(
-            &descriptor.group_keyspace,
-            group_rows,
-            /* is_durably_orphaned */ true,
-        );
-        self.discard_rows(
-            &descriptor.data_keyspace,
-            data_rows,
-            /* is_durably_orphaned */ true,
-        );
-        self.discard_rows(
-            &descriptor.data_keyspace,
-            expiry_timer_rows,
-            /* is_durably_orphaned */ true,
-        );
+        for (keyspace, rows) in [
+            (&descriptor.group_keyspace, group_rows),
+            (&descriptor.data_keyspace, data_rows),
+            (&descriptor.data_keyspace, expiry_timer_rows),
+        ] {
+            self.discard_rows(keyspace, rows, /* is_durably_orphaned */ true);
+        }
     }
 }

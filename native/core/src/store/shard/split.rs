@@ -25,18 +25,14 @@
 use std::sync::Arc;
 
 use super::descriptor::RangeDescriptor;
-use super::group_state::GroupState;
+use super::group_state::put_group_state;
 use super::log_base::LogBase;
-use super::published::PublishedState;
 use crate::command::Split;
-use crate::store::apply::executor::Executor;
-use crate::store::db::keys::{
-    METADATA_PREFIX, RowRange, data_and_timer_row_ranges, log_base_key, state_key,
-};
-use crate::store::db::keyspace::Keyspace;
+use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, log_base_key};
+use crate::store::db::keyspace::{Keyspace, Keyspaces};
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::txn::TxnLocks;
-use crate::store::watch::change_log::change;
+use crate::store::txn::lock_table::TxnLocks;
+use crate::store::watch::change_log::{Change, ChangeLog, change};
 use crate::store::{AppliedPosition, KeyRange};
 
 /// A group that a split created on this node.
@@ -51,13 +47,6 @@ pub struct SplitChild {
     pub conf: Vec<u8>,
 }
 
-/// The effects of a split.
-pub(in crate::store) struct SplitResult {
-    /// The parent's key range, keyspaces and transaction locks after the split.
-    pub(in crate::store) parent: Arc<RangeDescriptor>,
-    pub(in crate::store) split_off: SplitOff,
-}
-
 /// The destination of the keys that the parent gives up.
 pub(in crate::store) enum SplitOff {
     /// The keys form a new group on this node.
@@ -68,104 +57,75 @@ pub(in crate::store) enum SplitOff {
     Discarded(Keyspace, [RowRange; 2]),
 }
 
-impl Executor<'_> {
-    /// Executes a split record. The split is ignored if it is malformed, if the child has this
-    /// group's id, or if the range cannot be split at its key, for example because of an earlier
-    /// split.
-    pub(in crate::store) fn split(&mut self, payload: &[u8]) {
-        let (group, key_range) = (self.context.group, &self.context.descriptor.key_range);
-        let split = Split::decode(payload);
-        let split =
-            split.filter(|split| split.group != group && key_range.split(&split.key).is_some());
-        if let Some(split) = &split {
-            // Tell watchers which group serves the keys from now on. An event has no field for a
-            // group id, so the id is passed in place of the revision.
-            self.emit_event(
-                change::SPLIT,
-                split.group.into(),
-                &split.key,
-                /* value */ &[],
-            );
-        }
-        self.apply_batch.split = split;
-    }
-}
-
-impl PublishedState {
-    /// Computes the descriptors that result from a validated split of `parent`. `descriptor` is the
-    /// parent's descriptor before the split.
-    pub(in crate::store) fn plan_split(
-        &mut self,
-        parent: u32,
-        descriptor: &RangeDescriptor,
-        applied: AppliedPosition,
-        split: Split,
-    ) -> SplitResult {
-        // `child_side` is the child's key range.
-        let (parent_range, child_side) = descriptor
-            .key_range
-            .split(&split.key)
-            .expect("the split was validated during execution");
-        let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
-        let parent_data_keyspace = match parent_range.has_all_keys() {
-            // Only the cluster's first split leaves the parent with an unbounded range. The child
-            // takes all client keys, with their keyspace. The parent then serves all system keys
-            // (cluster metadata) instead, in a new keyspace.
-            true => self.keyspaces.allocate(),
-            false => descriptor.data_keyspace.clone(),
-        };
-        // A tombstone marks a replica that was removed from this node.
-        let child_exists_or_existed =
-            self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
-        let split_off = if child_exists_or_existed {
-            let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
-            SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
-        } else {
-            // Client sessions, locks and other per-group rows have a keyspace of their own.
-            let group_keyspace = self.keyspaces.allocate();
-            let child = SplitChild {
-                group: split.group,
-                parent,
-                applied,
-                conf: split.conf,
-            };
-            SplitOff::NewGroup(
-                RangeDescriptor::new(descriptor.data_keyspace.clone(), group_keyspace, child_side)
-                    .with_txn_locks(child_locks),
-                child,
-            )
-        };
-        SplitResult {
-            parent: RangeDescriptor::new(
-                parent_data_keyspace,
-                descriptor.group_keyspace.clone(),
-                parent_range,
-            )
-            .with_txn_locks(parent_locks),
-            split_off,
-        }
-    }
-}
-
-/// Adds the row with a group's `GroupState` to `batch`.
-pub(in crate::store) fn put_group_state(
-    batch: &mut WriteBatchBuilder,
+/// Executes a split record. The split is ignored if it is malformed, if the child has this
+/// group's id, or if the range cannot be split at its key, for example because of an earlier
+/// split.
+pub(in crate::store) fn execute_split(
+    change_log: &mut ChangeLog,
+    log_time: u64,
     group: u32,
+    key_range: &KeyRange,
+    payload: &[u8],
+) -> Option<Split> {
+    let split = Split::decode(payload)
+        .filter(|split| split.group != group && key_range.split(&split.key).is_some())?;
+    // Tell watchers which group serves the keys from now on. An event has no field for a
+    // group id, so the id is passed in place of the revision.
+    let event = Change {
+        kind: change::SPLIT,
+        cause: 0,
+        revision: split.group.into(),
+        key: &split.key,
+        value: &[],
+    };
+    change_log.push(event, log_time);
+    Some(split)
+}
+
+/// Computes the descriptors that result from a validated split of `parent`. `descriptor` is the
+/// parent's descriptor before the split, and the first result is that after it.
+pub(in crate::store) fn plan_split(
+    keyspaces: &mut Keyspaces,
+    child_exists_or_existed: bool,
+    parent: u32,
     descriptor: &RangeDescriptor,
     applied: AppliedPosition,
-) {
-    let state = GroupState {
-        data_keyspace: descriptor.data_keyspace.id(),
-        group_keyspace: descriptor.group_keyspace.id(),
-        key_range: KeyRange::clone(&descriptor.key_range),
-        applied,
+    split: Split,
+) -> (Arc<RangeDescriptor>, SplitOff) {
+    // `child_side` is the child's key range.
+    let (parent_range, child_side) = descriptor
+        .key_range
+        .split(&split.key)
+        .expect("the split was validated during execution");
+    let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
+    let parent_data_keyspace = match parent_range.has_all_keys() {
+        // Only the cluster's first split leaves the parent with an unbounded range. The child
+        // takes all client keys, with their keyspace. The parent then serves all system keys
+        // (cluster metadata) instead, in a new keyspace.
+        true => keyspaces.allocate(),
+        false => descriptor.data_keyspace.clone(),
     };
-    batch.put(
-        &METADATA_PREFIX,
-        &state_key(group),
-        /* value_header */ &[],
-        &state.encode(),
-    );
+    let split_off = if child_exists_or_existed {
+        let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
+        SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
+    } else {
+        // Client sessions, locks and other per-group rows have a keyspace of their own.
+        let group_keyspace = keyspaces.allocate();
+        let child = SplitChild {
+            group: split.group,
+            parent,
+            applied,
+            conf: split.conf,
+        };
+        SplitOff::NewGroup(
+            RangeDescriptor::new(descriptor.data_keyspace.clone(), group_keyspace, child_side)
+                .with_txn_locks(child_locks),
+            child,
+        )
+    };
+    let group_keyspace = descriptor.group_keyspace.clone();
+    let parent = RangeDescriptor::new(parent_data_keyspace, group_keyspace, parent_range);
+    (parent.with_txn_locks(parent_locks), split_off)
 }
 
 /// Adds a split child's group state, transaction locks and log base to `batch`.
@@ -181,10 +141,5 @@ pub(in crate::store) fn put_split_child(
         .write_diff(&TxnLocks::default(), descriptor.group_keyspace.id(), batch);
     let conf_index = child.applied.index;
     let log_base = LogBase::after(&child.applied, (conf_index, child.conf.clone())).encode();
-    batch.put(
-        &METADATA_PREFIX,
-        &log_base_key(child.group),
-        /* value_header */ &[],
-        &log_base,
-    );
+    batch.put_metadata(&log_base_key(child.group), &log_base);
 }

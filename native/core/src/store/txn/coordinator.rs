@@ -12,98 +12,84 @@
 
 use std::sync::Arc;
 
-use super::StepResult;
-use super::lock_table::{TXN_LOCKS_MAX, TxnLock};
-use super::payload::{LockId, TxnPayload, decode_items};
+use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
+use super::payload::{LockId, StepResult, TxnPayload, decode_items};
 use crate::command::Command;
-use crate::store::apply::executor::Executor;
+use crate::store::apply::cost::CostBudget;
 
 /// The result of a step that has no revision and no bytes to report.
 const EMPTY_SUCCESS: StepResult = Some((0, Vec::new()));
 
-impl Executor<'_> {
-    /// Imports a participant's read set. `revision` is this command's revision, a number that grows
-    /// with each command of the group.
-    pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
-        // Each shard has its own clock, which its log entries advance. The items' expiry times
-        // refer to the participant's clock, which read `participant_time` when the keys were
-        // locked.
-        let TxnPayload {
-            lock_id,
-            time_or_chunk_index: participant_time,
-            items,
-            ..
-        } = TxnPayload::decode(command.value)?;
-        let imported = &self.apply_batch.txn_locks.imported;
-        let is_new =
-            lock_id.coordinator() == self.context.group && !imported.contains_key(&lock_id);
-        // Reject a lock that was requested under an earlier leader, whose transaction may have been
-        // aborted since.
-        let requested_in_term = command.number as u64;
-        let is_current = requested_in_term == self.term;
-        // The transaction's writes get this group's revisions, and a key's revision must not fall.
-        let is_revision_ahead = lock_id.revision() < revision;
-        if !is_new || !is_current || !is_revision_ahead || imported.len() >= TXN_LOCKS_MAX {
-            return None;
-        }
-        // Commands may use the imported keys only in the current term. So the lock records it.
-        let lock = TxnLock::new(participant_time, self.term, items.to_vec())?;
-        Arc::make_mut(&mut self.apply_batch.txn_locks)
-            .imported
-            .insert(lock_id, Arc::new(lock));
-        EMPTY_SUCCESS
+/// Imports a participant's read set. `revision` is this command's revision, a number that grows
+/// with each command of the group.
+pub(in crate::store) fn import(
+    txn_locks: &mut Arc<TxnLocks>,
+    group: u32,
+    term: u64,
+    command: &Command<'_>,
+    revision: u64,
+) -> StepResult {
+    // Each shard has its own clock, which its log entries advance. The items' expiry times
+    // refer to the participant's clock, which read `participant_time` when the keys were
+    // locked.
+    let TxnPayload {
+        lock_id,
+        time_or_chunk_index: participant_time,
+        items,
+        ..
+    } = TxnPayload::decode(command.value)?;
+    let imported = &txn_locks.imported;
+    let is_new = lock_id.coordinator() == group && !imported.contains_key(&lock_id);
+    // Reject a lock that was requested under an earlier leader, whose transaction may have been
+    // aborted since.
+    let requested_in_term = command.number as u64;
+    let is_current = requested_in_term == term;
+    // The transaction's writes get this group's revisions, and a key's revision must not fall.
+    let is_revision_ahead = lock_id.revision() < revision;
+    if !is_new || !is_current || !is_revision_ahead || imported.len() >= TXN_LOCKS_MAX {
+        return None;
     }
+    // Commands may use the imported keys only in the current term. So the lock records it.
+    let lock = TxnLock::new(participant_time, term, items.to_vec())?;
+    Arc::make_mut(txn_locks)
+        .imported
+        .insert(lock_id, Arc::new(lock));
+    EMPTY_SUCCESS
+}
 
-    /// Marks the lock as decided, after which commands can no longer use its keys. The write set is
-    /// fetched in chunks, one per decide command, and `command.number` is the chunk's index.
-    /// Returns the chunk with its highest revision, which the participant must pass before it
-    /// applies the chunk. A lock that was never imported has an empty write set, which aborts its
-    /// transaction.
-    pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
-        let lock_id = LockId(command.value.try_into().ok()?);
-        let chunk_index = command.number as u64;
-        let undecided = self
-            .apply_batch
-            .txn_locks
+/// Marks the lock as decided, after which commands can no longer use its keys. The write set is
+/// fetched in chunks, one per decide command, and `command.number` is the chunk's index.
+/// Returns the chunk with its highest revision, which the participant must pass before it
+/// applies the chunk. A lock that was never imported has an empty write set, which aborts its
+/// transaction.
+pub(in crate::store) fn decide(
+    txn_locks: &mut Arc<TxnLocks>,
+    budget: &mut CostBudget,
+    command: &Command<'_>,
+) -> StepResult {
+    let lock_id = LockId(command.value.try_into().ok()?);
+    let chunk_index = command.number as u64;
+    let undecided = txn_locks
+        .imported
+        .get(&lock_id)
+        .filter(|lock| !lock.is_decided());
+    if let Some(decided) = undecided.map(|lock| lock.to_decided()) {
+        Arc::make_mut(txn_locks)
             .imported
-            .get(&lock_id)
-            .filter(|lock| !lock.is_decided());
-        if let Some(decided) = undecided.map(|lock| lock.to_decided()) {
-            Arc::make_mut(&mut self.apply_batch.txn_locks)
-                .imported
-                .insert(lock_id, Arc::new(decided));
-        }
-        let chunks = self
-            .apply_batch
-            .txn_locks
-            .imported
-            .get(&lock_id)
-            .and_then(|lock| lock.write_set().get(chunk_index as usize..));
-        let (chunk, remaining_chunks) = match chunks {
-            Some([chunk, rest @ ..]) => (&chunk[..], rest.len() as u32),
-            _ => (&[][..], 0),
-        };
-        // Counts towards this log entry's limit on work (see `cost.rs`).
-        self.budget.charge(chunk.len());
-        let highest_revision = decode_items(chunk).map(|item| item.stored.revision).max();
-        Some((
-            highest_revision.unwrap_or(0),
-            TxnPayload {
-                lock_id,
-                time_or_chunk_index: chunk_index,
-                item_or_chunk_count: remaining_chunks,
-                items: chunk,
-            }
-            .encode(),
-        ))
+            .insert(lock_id, Arc::new(decided));
     }
+    let chunk = txn_locks.write_set_chunk(lock_id, chunk_index);
+    // Counts towards this log entry's limit on work (see `cost.rs`).
+    budget.charge(chunk.items.len());
+    let highest_revision = decode_items(chunk.items)
+        .map(|item| item.stored.revision)
+        .max();
+    Some((highest_revision.unwrap_or(0), chunk.encode()))
+}
 
-    /// Deletes the coordinator's copy of a lock, after the participants have applied the write set.
-    pub(super) fn forget(&mut self, command: &Command<'_>) -> StepResult {
-        let lock_id = LockId(command.value.try_into().ok()?);
-        Arc::make_mut(&mut self.apply_batch.txn_locks)
-            .imported
-            .remove(&lock_id);
-        EMPTY_SUCCESS
-    }
+/// Deletes the coordinator's copy of a lock, after the participants have applied the write set.
+pub(in crate::store) fn forget(txn_locks: &mut Arc<TxnLocks>, command: &Command<'_>) -> StepResult {
+    let lock_id = LockId(command.value.try_into().ok()?);
+    Arc::make_mut(txn_locks).imported.remove(&lock_id);
+    EMPTY_SUCCESS
 }

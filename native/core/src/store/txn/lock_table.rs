@@ -23,15 +23,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rocksdb::ReadOptions;
-
-use super::payload::{ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, are_valid_items, decode_items};
+use super::payload::{ITEMS_BYTES_MAX, LockId, TxnItem, TxnPayload, are_valid_items, decode_items};
+use crate::command::{BatchView, Command, kind};
+use crate::store::apply::results::{Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::db::database::Database;
-use crate::store::db::keys::{
-    NEVER, PREFIX_BYTES, StoredValue, data_prefix, group_prefix, split_u64, timer_prefix,
-};
+use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u64, tagged_row_range};
 use crate::store::db::write_batch::WriteBatchBuilder;
-use crate::store::{KeyRange, Store, StoreError};
+use crate::store::{KeyRange, StoreError};
 
 // The tag bytes in the keys of lock rows. The letters are part of the storage format.
 pub(in crate::store) const IMPORTED_LOCK_TAG: u8 = b'b';
@@ -39,6 +37,8 @@ pub(in crate::store) const PREPARED_LOCK_TAG: u8 = b'l';
 /// The maximum number of prepared locks in one group, and separately of imported locks. It is
 /// needed because a key lookup searches every lock.
 pub(super) const TXN_LOCKS_MAX: usize = 4_096;
+/// A revision after every lock. `blocks_range` considers the locks taken before a given revision.
+const AFTER_ALL_LOCKS: u64 = u64::MAX;
 
 #[derive(Clone)]
 pub(super) struct TxnLock {
@@ -184,12 +184,12 @@ pub(in crate::store) struct TxnLocks {
 
 impl TxnLocks {
     #[inline]
-    pub(in crate::store) fn has_locked_keys(&self) -> bool {
+    pub fn has_locked_keys(&self) -> bool {
         !self.prepared.is_empty()
     }
 
-    pub(in crate::store) fn is_locked(&self, key: &[u8]) -> bool {
-        self.blocks_key(key, /* revision: above every lock */ u64::MAX)
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        self.blocks_key(key, AFTER_ALL_LOCKS)
     }
 
     /// Returns true if a read of `key` must wait for a lock. The read needs all writes up to
@@ -198,13 +198,13 @@ impl TxnLocks {
     /// A transaction's writes have higher revisions than its lock, so only a lock taken before
     /// `revision` can hold back such a write. A lock whose write set is partly applied blocks too,
     /// so that the read does not see half a transaction.
-    pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
+    pub fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
         self.locks_blocking(revision)
             .any(|lock| lock.search(key).is_ok())
     }
 
     /// Like `blocks_key`, for any key in `[first, end)`. An empty `end` is unbounded.
-    pub(in crate::store) fn blocks_range(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
+    pub fn blocks_range(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
         let mut first_keys = self
             .locks_blocking(revision)
             .filter_map(|lock| lock.keys_from(first).next());
@@ -236,7 +236,7 @@ impl TxnLocks {
     /// Returns the locks of this group (the parent) and of the new group (the child), after a split
     /// that moves `child_range` to the child. Prepared locks follow their keys, and imported locks
     /// stay with the parent.
-    pub(in crate::store) fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
+    pub fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
         let locks_for = |is_child: bool| -> LockMap {
             let kept_locks = self.prepared.iter().filter_map(|(lock_id, lock)| {
                 let keys = lock
@@ -269,7 +269,7 @@ impl TxnLocks {
     }
 
     /// Adds the writes that turn the stored rows of `previous` into those of `self`.
-    pub(in crate::store) fn write_diff(
+    pub fn write_diff(
         &self,
         previous: &TxnLocks,
         group_keyspace: u32,
@@ -312,17 +312,10 @@ impl TxnLocks {
         }
     }
 
-    pub(in crate::store) fn load(
-        database: &Database,
-        group_keyspace: u32,
-    ) -> Result<TxnLocks, StoreError> {
+    pub fn load(database: &Database, group_keyspace: u32) -> Result<TxnLocks, StoreError> {
         let locks = |tag: u8| -> Result<LockMap, StoreError> {
-            let mut options = ReadOptions::default();
-            options.set_iterate_lower_bound([&group_prefix(group_keyspace)[..], &[tag]].concat());
-            options
-                .set_iterate_upper_bound([&group_prefix(group_keyspace)[..], &[tag + 1]].concat());
-            let (mut rows, mut locks) = (database.db.raw_iterator_opt(options), LockMap::new());
-            rows.seek_to_first();
+            let mut rows = database.rows(tagged_row_range(group_keyspace, tag));
+            let mut locks = LockMap::new();
             while let Some((key, value)) = rows.item() {
                 decode_row(&mut locks, &key[PREFIX_BYTES + 1..], value)
                     .ok_or_else(|| StoreError::corrupted("a transaction lock row is malformed"))?;
@@ -335,6 +328,100 @@ impl TxnLocks {
             prepared: locks(PREPARED_LOCK_TAG)?,
             imported: locks(IMPORTED_LOCK_TAG)?,
         })
+    }
+
+    /// Describes the locks on this group's own keys.
+    pub fn prepared_infos(&self) -> Vec<TxnLockInfo> {
+        let locks = self.prepared.iter();
+        locks.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
+    }
+
+    /// On the coordinator, returns one chunk of a lock's write set: the transaction's writes to
+    /// one participant's keys. The chunk is empty if this group has no copy of the lock.
+    pub fn write_set_chunk(&self, lock_id: LockId, index: u64) -> TxnPayload<'_> {
+        let lock = self.imported.get(&lock_id);
+        let (items, remaining) = match lock.and_then(|lock| lock.write_set().get(index as usize..))
+        {
+            Some([chunk, rest @ ..]) => (&chunk[..], rest.len() as u32),
+            _ => (&[][..], 0),
+        };
+        TxnPayload {
+            lock_id,
+            time_or_chunk_index: index,
+            item_or_chunk_count: remaining,
+            items,
+        }
+    }
+
+    /// Describes the prepared and the imported locks.
+    pub fn infos(&self) -> Vec<TxnLockInfo> {
+        let all = self.prepared.iter().chain(&self.imported);
+        all.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
+    }
+
+    /// Returns true if the batch uses a locked key, or is cross-shard and uses a key outside this
+    /// shard's `key_range` that is not imported. An import is valid only in one Raft `term`.
+    pub fn blocks_batch(&self, batch: &BatchView<'_>, key_range: &KeyRange, term: u64) -> bool {
+        if !batch.cross_shard && !self.has_locked_keys() {
+            return false;
+        }
+        let is_missing = |key: &[u8]| {
+            batch.cross_shard
+                && !key.is_empty()
+                && !key_range.contains_client_key(key)
+                && self.find_imported(key, term).is_none()
+        };
+        batch
+            .commands()
+            .any(|command| is_missing(command.key) || self.blocks_command(&command))
+    }
+
+    fn blocks_command(
+        &self,
+        &Command {
+            kind, key, value, ..
+        }: &Command<'_>,
+    ) -> bool {
+        match kind {
+            // This command's key and value are the bounds of the range.
+            kind::DELETE_RANGE => self.blocks_range(key, value, AFTER_ALL_LOCKS),
+            // This command appends to a list: it writes a counter at `key`, and the new element at
+            // `key` followed by the count. The range up to `key` + 0xFF covers both.
+            kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS),
+            // Deletes an expired key, but leaves a locked one for later.
+            kind::EXPIRE => false,
+            // Starts a watch, and accesses no key.
+            kind::RETAIN_CHANGES => false,
+            // The steps of two-phase commit, which manage the locks.
+            kind::PREPARE..=kind::FORGET => false,
+            _ => self.is_locked(key),
+        }
+    }
+
+    /// Builds the results for a blocked batch. None of its commands is executed, so the client must
+    /// resend them all. The results only tell the client which commands must wait for a lock of
+    /// this shard: those get `RETRY_LATER`. For all others, `DONE` means just that no lock is in
+    /// their way.
+    pub fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
+        let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
+        // Build the results for the caller, but do not store them in a client session.
+        let (builds_results, has_session) = (true, false);
+        let count_with_sub_commands = batch.header_count();
+        results.begin_batch(builds_results, has_session, count_with_sub_commands);
+        while let Some(command) = commands.next() {
+            let with_sub_commands = std::iter::once(command)
+                .chain(commands.by_ref().take(command.sub_command_count.into()));
+            results.push_outcome(
+                match with_sub_commands
+                    .filter(|sub_command| self.blocks_command(sub_command))
+                    .count()
+                {
+                    0 => Outcome::DONE,
+                    _ => Outcome::rejected(RETRY_LATER),
+                },
+            );
+        }
+        results
     }
 }
 
@@ -374,81 +461,4 @@ pub struct TxnLockInfo {
     /// The lowest and the highest locked key. On a participant, they cover only the keys in its own
     /// range.
     pub key_bounds: [Vec<u8>; 2],
-}
-
-impl Store {
-    /// Returns the group's prepared and imported locks, as of the last write to RocksDB. Does no
-    /// I/O.
-    pub fn txn_locks(&self, group: u32) -> Vec<TxnLockInfo> {
-        let txn_locks = self.applied_txn_locks(group);
-        let all = txn_locks.prepared.iter().chain(&txn_locks.imported);
-        all.map(|(lock_id, lock)| lock.info(*lock_id)).collect()
-    }
-
-    /// Reads the locks from `published`, which has each group's state as of the last write to
-    /// RocksDB.
-    fn applied_txn_locks(&self, group: u32) -> Arc<TxnLocks> {
-        let published = self.published.lock();
-        published
-            .group_with_state(group)
-            .map(|state| state.descriptor.txn_locks.clone())
-            .unwrap_or_default()
-    }
-
-    /// Finishes the transactions that have locked this group's keys, directly and without the Raft
-    /// log. Used while the shards of an offline store are merged (see `merge.rs`). Applies the
-    /// coordinators' write sets to the keys for which `owns_key` is true, and deletes the group's
-    /// lock rows.
-    pub(in crate::store) fn resolve_txn_locks_offline(
-        &self,
-        group: u32,
-        owns_key: impl Fn(&[u8]) -> bool,
-    ) -> Result<(), StoreError> {
-        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        let (descriptor, keyspace) = (
-            snapshot.descriptor(),
-            snapshot.descriptor().data_keyspace.id(),
-        );
-        let mut batch = WriteBatchBuilder::default();
-        // Reserves space for the RocksDB `WriteBatch` header.
-        batch.start();
-        for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
-            let coordinator_locks = self.applied_txn_locks(lock_id.coordinator());
-            let write_set = coordinator_locks
-                .imported
-                .get(lock_id)
-                .map_or(&[][..], |lock| lock.write_set());
-            let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
-            for TxnItem {
-                state,
-                key,
-                stored: entry,
-                ..
-            } in write_set
-                .filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
-            {
-                match state {
-                    ItemState::Absent => batch.delete(&data_prefix(keyspace), key),
-                    _ => batch.put_value(&data_prefix(keyspace), key, entry),
-                }
-                if entry.expires_at != NEVER {
-                    // A timer row schedules the key's expiry. It has the format of a value row,
-                    // with its due time in place of the revision. The timer row itself never
-                    // expires.
-                    let timer = StoredValue {
-                        revision: entry.expires_at,
-                        expires_at: NEVER,
-                        bytes: &[],
-                    };
-                    batch.put_value(&timer_prefix(keyspace), key, timer);
-                }
-            }
-        }
-        TxnLocks::default().write_diff(
-            &descriptor.txn_locks,
-            descriptor.group_keyspace.id(),
-            &mut batch,
-        );
-        self.database.write(batch.finish(), /* no_slowdown */ false)
-    }
 }

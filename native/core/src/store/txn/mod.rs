@@ -31,57 +31,9 @@
 //!          keys are resolved. See ts/kv/txn/lock-attempt.ts and ts/kv/txn/resolve.ts.
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
-mod coordinator;
-mod cross_shard;
-mod lock_table;
-mod participant;
-mod payload;
-mod pinned;
-
-pub use lock_table::TxnLockInfo;
-pub(super) use lock_table::{
-    IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, TxnLocks, is_valid_txn_lock_row,
-};
-
-use super::StoreError;
-use super::apply::executor::Executor;
-use super::apply::results::{Outcome, RETRY_LATER};
-use crate::command::{Command, kind};
-
-/// What a step returns to its sender: a revision and a byte string. Each step's function documents
-/// their meaning. `None` if the step was rejected and changed nothing.
-type StepResult = Option<(u64, Vec<u8>)>;
-
-impl Executor<'_> {
-    /// Executes a prepare, import, decide, resolve or forget command. `revision` is this command's
-    /// revision, a number that grows with each command of the group.
-    pub(super) fn execute_txn_step(
-        &mut self,
-        command: &Command<'_>,
-        revision: u64,
-    ) -> Result<(), StoreError> {
-        self.budget.check_call_limit()?;
-        let is_budget_used_up = self.budget.rejection().is_some();
-        let result = match command.kind {
-            // Take no new locks once the log entry has used up its budget. The other steps still
-            // run, because they lead to the release of existing locks.
-            kind::PREPARE if is_budget_used_up => None,
-            kind::PREPARE => self.prepare(command, revision)?,
-            kind::IMPORT => self.import(command, revision),
-            kind::DECIDE => self.decide(command),
-            kind::RESOLVE => self.resolve(command, revision),
-            // `kind::FORGET` is the only remaining step.
-            _ => self.forget(command),
-        };
-        match result {
-            // A success is reported in the format of a key-value entry: a revision and a value.
-            Some((result_revision, bytes)) => self
-                .result_builder
-                .push_entry(Some((result_revision, &bytes))),
-            None => self
-                .result_builder
-                .push_outcome(Outcome::rejected(RETRY_LATER)),
-        }
-        Ok(())
-    }
-}
+pub(super) mod coordinator;
+pub(super) mod cross_shard;
+pub(super) mod lock_table;
+pub(super) mod participant;
+pub(super) mod payload;
+pub(super) mod pinned;

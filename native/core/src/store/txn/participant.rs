@@ -4,159 +4,207 @@
 //! applies the coordinator's writes (the *write set*) to those keys, and unlocks them. A step
 //! returns `None` if it is rejected and may be retried.
 //!
-//! A *revision* is a number that grows with each command of a group. Steps write to `apply_batch`,
+//! A *revision* is a number that grows with each command of a group. Steps write to the overlay,
 //! which collects the changes that are not yet in RocksDB.
 
 use std::sync::Arc;
 
-use super::StepResult;
-use super::lock_table::{TXN_LOCKS_MAX, TxnLock};
+use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
 use super::payload::{
-    ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, TxnPayload, decode_items, decode_lock_requests,
+    ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, decode_items,
+    decode_lock_requests,
 };
 use crate::command::Command;
 use crate::store::StoreError;
-use crate::store::apply::executor::Executor;
-use crate::store::db::keys::NEVER;
+use crate::store::apply::staged_data::StagedData;
+use crate::store::db::database::Database;
+use crate::store::db::keys::{NEVER, data_prefix, timer_prefix};
+use crate::store::db::value::StoredValue;
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::shard::published::PublishedGroups;
 
-impl Executor<'_> {
-    /// Locks the requested keys in order, and returns the read set. Stops at the first key that is
-    /// in another shard, does not fit into the result, or exceeds the log entry's limit on work
-    /// (`budget`). Locks nothing if it reaches a key that is already locked. `command.number` is
-    /// the coordinator's group id.
-    pub(super) fn prepare(
-        &mut self,
-        command: &Command<'_>,
-        revision: u64,
-    ) -> Result<StepResult, StoreError> {
-        let lock_id = LockId::new(self.context.group, command.number as u32, revision);
-        let key_range = &self.context.descriptor.key_range;
-        let (mut read_set, mut count) = (Vec::new(), 0);
-        for (key, wants_value) in
-            decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
-        {
-            if self.apply_batch.txn_locks.is_locked(key) {
-                return Ok(None);
-            }
-            // The read counts towards `budget`. If the key was written recently, `current` only
-            // points into `overlay`, the unwritten values, and `stored` fetches it from there.
-            let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
-            let mut item = match &current {
-                Some(current) => {
-                    TxnItem::from_stored(key, current.stored(&self.apply_batch.overlay))
-                }
-                None => TxnItem::key_only(key),
-            };
-            item.stored.expires_at = self.clock.deadline(item.stored.expires_at);
-            if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
-                || self.budget.rejection().is_some()
-            {
-                break;
-            }
-            item.encode_into(&mut read_set);
-            count += 1;
-        }
-        // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
-        // applies the write set in chunks, starting with chunk 0.
-        let lock = TxnLock::from_keys(
-            /* term_or_next_chunk */ 0,
-            decode_items(&read_set).map(|item| item.key),
-        );
-        let Some(lock) = lock.filter(|_| self.apply_batch.txn_locks.prepared.len() < TXN_LOCKS_MAX)
-        else {
+/// Locks the requested keys in order, and returns the read set. Stops at the first key that is
+/// in another shard, does not fit into the result, or exceeds the log entry's limit on work
+/// (`budget`). Locks nothing if it reaches a key that is already locked. `command.number` is
+/// the coordinator's group id.
+pub(in crate::store) fn prepare(
+    data: &mut StagedData<'_>,
+    txn_locks: &mut Arc<TxnLocks>,
+    group: u32,
+    command: &Command<'_>,
+    revision: u64,
+) -> Result<StepResult, StoreError> {
+    let lock_id = LockId::new(group, command.number as u32, revision);
+    let key_range = data.key_range;
+    let (mut read_set, mut count) = (Vec::new(), 0);
+    for (key, wants_value) in
+        decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
+    {
+        if txn_locks.is_locked(key) {
             return Ok(None);
+        }
+        // The read counts towards `budget`. If the key was written recently, `current` only
+        // points into `overlay`, the unwritten values, and `stored` fetches it from there.
+        let current = wants_value.then(|| data.read_and_charge(key)).transpose()?;
+        let mut item = match &current {
+            Some(current) => TxnItem::from_stored(key, current.stored(data.overlay)),
+            None => TxnItem::key_only(key),
         };
-        Arc::make_mut(&mut self.apply_batch.txn_locks)
-            .prepared
-            .insert(lock_id, Arc::new(lock));
-        Ok(Some((
-            revision,
-            TxnPayload {
-                lock_id,
-                time_or_chunk_index: self.clock.ttl_time(),
-                item_or_chunk_count: count,
-                items: &read_set,
-            }
-            .encode(),
-        )))
-    }
-
-    /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
-    /// the last chunk. Returns the end of this shard's range: a split may have moved the other
-    /// locked keys to the shard that begins there.
-    ///
-    /// SAFETY: any node may deliver a chunk, at any time and more than once.
-    /// Claim:   each write is applied once and in order. It keeps the revision that the coordinator
-    ///          gave it, and later writes in this group have higher revisions.
-    /// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
-    ///          its revisions are below that of this command. Lock ids are never reused.
-    /// Tested:  tests/store/txn.rs
-    pub(super) fn resolve(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
-        let payload = TxnPayload::decode(command.value)?;
-        let chunk_index = payload.time_or_chunk_index;
-        let remaining_chunks = payload.item_or_chunk_count;
-        let next_chunk = |lock: &TxnLock| lock.term_or_next_chunk;
-        let success = Some((
-            /* no revision to report */ 0,
-            self.context.descriptor.key_range.end.clone(),
-        ));
-        let lock = self.apply_batch.txn_locks.prepared.get(&payload.lock_id);
-        let Some(lock) = lock.filter(|lock| next_chunk(lock) <= chunk_index).cloned() else {
-            // A duplicate: this chunk was already applied.
-            return success;
-        };
-        // Reject a chunk that arrives too early, or whose revisions this group has not reached. To
-        // avoid the latter, the sender announces the chunk's highest revision in the command, and
-        // this group then advances its own revision past it.
-        if next_chunk(&lock) < chunk_index
-            || decode_items(payload.items).any(|item| item.stored.revision >= revision)
+        item.stored.expires_at = data.clock.deadline(item.stored.expires_at);
+        if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
+            || data.budget.rejection().is_some()
         {
-            return None;
+            break;
         }
-        for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
-            self.write_item(item);
-        }
-        let prepared = &mut Arc::make_mut(&mut self.apply_batch.txn_locks).prepared;
-        match remaining_chunks {
-            0 => drop(prepared.remove(&payload.lock_id)),
-            _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).term_or_next_chunk += 1,
-        }
-        success
+        item.encode_into(&mut read_set);
+        count += 1;
     }
+    // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
+    // applies the write set in chunks, starting with chunk 0.
+    let lock = TxnLock::from_keys(
+        /* term_or_next_chunk */ 0,
+        decode_items(&read_set).map(|item| item.key),
+    );
+    let Some(lock) = lock.filter(|_| txn_locks.prepared.len() < TXN_LOCKS_MAX) else {
+        return Ok(None);
+    };
+    Arc::make_mut(txn_locks)
+        .prepared
+        .insert(lock_id, Arc::new(lock));
+    Ok(Some((
+        revision,
+        TxnPayload {
+            lock_id,
+            time_or_chunk_index: data.clock.ttl_time(),
+            item_or_chunk_count: count,
+            items: &read_set,
+        }
+        .encode(),
+    )))
+}
 
-    /// Writes one item to this group, and updates the timer that schedules the key's expiry. A
-    /// participant calls this for the items of a write set. A coordinator also calls it to make a
-    /// temporary copy of a key from a read set (see `cross_shard.rs`).
-    pub(super) fn write_item(
-        &mut self,
-        TxnItem {
+/// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
+/// the last chunk. Returns the end of this shard's range: a split may have moved the other
+/// locked keys to the shard that begins there.
+///
+/// SAFETY: any node may deliver a chunk, at any time and more than once.
+/// Claim:   each write is applied once and in order. It keeps the revision that the coordinator
+///          gave it, and later writes in this group have higher revisions.
+/// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
+///          its revisions are below that of this command. Lock ids are never reused.
+/// Tested:  tests/store/txn.rs
+pub(in crate::store) fn resolve(
+    data: &mut StagedData<'_>,
+    txn_locks: &mut Arc<TxnLocks>,
+    command: &Command<'_>,
+    revision: u64,
+) -> StepResult {
+    let payload = TxnPayload::decode(command.value)?;
+    let chunk_index = payload.time_or_chunk_index;
+    let remaining_chunks = payload.item_or_chunk_count;
+    let next_chunk = |lock: &TxnLock| lock.term_or_next_chunk;
+    let success = Some((
+        /* no revision to report */ 0,
+        data.key_range.end.clone(),
+    ));
+    let lock = txn_locks.prepared.get(&payload.lock_id);
+    let Some(lock) = lock.filter(|lock| next_chunk(lock) <= chunk_index).cloned() else {
+        // A duplicate: this chunk was already applied.
+        return success;
+    };
+    // Reject a chunk that arrives too early, or whose revisions this group has not reached. To
+    // avoid the latter, the sender announces the chunk's highest revision in the command, and
+    // this group then advances its own revision past it.
+    if next_chunk(&lock) < chunk_index
+        || decode_items(payload.items).any(|item| item.stored.revision >= revision)
+    {
+        return None;
+    }
+    for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
+        write_item(data, item);
+    }
+    let prepared = &mut Arc::make_mut(txn_locks).prepared;
+    match remaining_chunks {
+        0 => drop(prepared.remove(&payload.lock_id)),
+        _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).term_or_next_chunk += 1,
+    }
+    success
+}
+
+/// Writes one item to this group, and updates the timer that schedules the key's expiry. A
+/// participant calls this for the items of a write set. A coordinator also calls it to make a
+/// temporary copy of a key from a read set (see `cross_shard.rs`).
+pub(super) fn write_item(
+    data: &mut StagedData<'_>,
+    TxnItem {
+        state,
+        cause,
+        key,
+        stored: entry,
+    }: TxnItem<'_>,
+) {
+    match state {
+        ItemState::Unread => return,
+        ItemState::Absent => data.overlay.delete(key, entry.revision),
+        ItemState::Present | ItemState::Touched => {
+            data.overlay.put(key, entry.revision, entry.bytes)
+        }
+    }
+    // Record what watchers are told: why the key changed, and whether only its TTL did.
+    let write = data.overlay.last_write();
+    write.cause = cause;
+    write.is_ttl_only = state == ItemState::Touched;
+    match (state, entry.expires_at) {
+        // The key's TTL was removed, so delete its timer.
+        (ItemState::Touched, NEVER) => {
+            data.timers.delete(key, /* new due time */ NEVER)
+        }
+        (_, expires_at) => data.set_expiry_of_last_write(key, expires_at),
+    }
+}
+
+/// Finishes the transactions that have locked this group's keys, directly and without the Raft
+/// log. Used while the shards of an offline store are merged (see `merge.rs`). Applies the
+/// coordinators' write sets to the keys for which `owns_key` is true, and deletes the group's
+/// lock rows.
+pub(in crate::store) fn resolve_txn_locks_offline(
+    database: &Database,
+    published: &PublishedGroups,
+    group: u32,
+    owns_key: impl Fn(&[u8]) -> bool,
+) -> Result<(), StoreError> {
+    let descriptor = published.descriptor(group).ok_or(StoreError::WrongShard)?;
+    let keyspace = descriptor.data_keyspace.id();
+    let mut batch = WriteBatchBuilder::started();
+    for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
+        let coordinator_locks = published.txn_locks(lock_id.coordinator());
+        let write_set = coordinator_locks
+            .imported
+            .get(lock_id)
+            .map_or(&[][..], |lock| lock.write_set());
+        let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
+        for TxnItem {
             state,
-            cause,
             key,
             stored: entry,
-        }: TxnItem<'_>,
-    ) {
-        match state {
-            ItemState::Unread => return,
-            ItemState::Absent => self.apply_batch.overlay.delete(key, entry.revision),
-            ItemState::Present | ItemState::Touched => {
-                self.apply_batch
-                    .overlay
-                    .put(key, entry.revision, entry.bytes)
+            ..
+        } in
+            write_set.filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
+        {
+            match state {
+                ItemState::Absent => batch.delete(&data_prefix(keyspace), key),
+                _ => batch.put_value(&data_prefix(keyspace), key, entry),
             }
-        }
-        // Record what watchers are told: why the key changed, and whether only its TTL did.
-        let write = self.apply_batch.overlay.last_write();
-        write.cause = cause;
-        write.is_ttl_only = state == ItemState::Touched;
-        match (state, entry.expires_at) {
-            // The key's TTL was removed, so delete its timer.
-            (ItemState::Touched, NEVER) => {
-                self.apply_batch
-                    .timers
-                    .delete(key, /* new due time */ NEVER)
+            if entry.expires_at != NEVER {
+                let timer = StoredValue::timer(entry.expires_at);
+                batch.put_value(&timer_prefix(keyspace), key, timer);
             }
-            (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
         }
     }
+    TxnLocks::default().write_diff(
+        &descriptor.txn_locks,
+        descriptor.group_keyspace.id(),
+        &mut batch,
+    );
+    database.write(batch.finish(), /* no_slowdown */ false)
 }

@@ -14,7 +14,8 @@
 //! TTL time.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{NEVER, StoredValue, split_u64};
+use crate::store::db::keys::{NEVER, split_u64};
+use crate::store::db::value::StoredValue;
 
 const ITEM_HEADER_BYTES: usize = 24;
 /// The limit for the items of one payload. The largest possible item just fits.
@@ -22,7 +23,7 @@ pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + VA
 
 /// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LockId(pub(super) [u8; 16]);
+pub(in crate::store) struct LockId(pub [u8; 16]);
 
 impl LockId {
     pub(super) fn new(participant: u32, coordinator: u32, revision: u64) -> LockId {
@@ -168,7 +169,7 @@ pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
 
 /// A read set, whose keys ascend, or one chunk of a write set. Both have the same layout, but use
 /// its two numbers differently.
-pub(super) struct TxnPayload<'p> {
+pub(in crate::store) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     /// In a read set, the participant's TTL time. In a write set, the index of this chunk.
     pub(super) time_or_chunk_index: u64,
@@ -190,7 +191,7 @@ impl<'p> TxnPayload<'p> {
         })
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         [
             &self.lock_id.0[..],
             &self.time_or_chunk_index.to_le_bytes(),
@@ -214,3 +215,7 @@ pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[
         is_valid.then_some((key, wants_value != 0))
     })
 }
+
+/// What a step returns to its sender: a revision and a byte string. Each step's function documents
+/// their meaning. `None` if the step was rejected and changed nothing.
+pub(in crate::store) type StepResult = Option<(u64, Vec<u8>)>;

@@ -1,10 +1,11 @@
 //! Copies the effects of executed commands into the group's change log, the stream from which
 //! watches are served (see `change_log.rs`).
 
-use super::change_log::{Change, change};
+use super::change_log::{Change, ChangeLog, change};
 use crate::command::limits::CHANGE_LOG_BYTES_MAX;
-use crate::store::StoreError;
-use crate::store::apply::executor::Executor;
+use crate::store::apply::overlay::Overlay;
+use crate::store::apply::results::ResultBuilder;
+use crate::store::{KeyRange, StoreError};
 
 /// If the changes of one record (Raft log entry) exceed this size, the change log stops recording,
 /// so that every current watch fails instead of silently missing changes. Even a small record can
@@ -15,21 +16,33 @@ const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
 /// retried on another thread.
 const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-impl Executor<'_> {
+/// Adds the changes of one record to the change log.
+pub(in crate::store) struct ChangeCapture<'a> {
+    pub change_log: &'a mut ChangeLog,
+    /// The size of the record's writes in the change log so far.
+    pub record_bytes: &'a mut usize,
+    pub log_time: u64,
+    pub no_slowdown: bool,
+    pub cluster_id: [u8; 16],
+    pub group: u32,
+    pub key_range: &'a KeyRange,
+}
+
+impl ChangeCapture<'_> {
     /// Logs the writes of a finished command. `overlay` lists the writes that are not yet in
     /// RocksDB, and the command's own begin at index `first_write`.
     ///
     /// Does nothing unless a watch has turned recording on. A `system` range holds cluster
     /// metadata, whose writes are never logged.
     #[inline]
-    pub(in crate::store) fn capture_writes(
+    pub fn capture_writes(
         &mut self,
+        overlay: &Overlay,
         first_write: usize,
     ) -> Result<(), StoreError> {
-        if !self.apply_batch.change_log.is_recording() || self.context.descriptor.key_range.system {
+        if !self.change_log.is_recording() || self.key_range.system {
             return Ok(());
         }
-        let (overlay, change_log) = (&self.apply_batch.overlay, &mut self.apply_batch.change_log);
         for write in &overlay.writes()[first_write..] {
             let (kind, value) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..]),
@@ -44,14 +57,13 @@ impl Executor<'_> {
                 key: overlay.key(write),
                 value,
             };
-            // `change_log_bytes` counts the changes of the current record only.
-            self.change_log_bytes += change.encoded_len();
-            if self.context.mode.no_slowdown && self.change_log_bytes > NON_BLOCKING_BYTES_MAX {
+            *self.record_bytes += change.encoded_len();
+            if self.no_slowdown && *self.record_bytes > NON_BLOCKING_BYTES_MAX {
                 return Err(StoreError::Busy);
             }
-            match self.change_log_bytes <= RECORD_BYTES_MAX {
-                true => change_log.push(change, self.clock.log_time),
-                false => change_log.stop_recording(),
+            match *self.record_bytes <= RECORD_BYTES_MAX {
+                true => self.change_log.push(change, self.log_time),
+                false => self.change_log.stop_recording(),
             }
         }
         Ok(())
@@ -59,13 +71,7 @@ impl Executor<'_> {
 
     /// Logs an event that is not a write, such as a shard split. When a command fails, its writes
     /// are undone but its events are not, so call this only once the command is certain to succeed.
-    pub(in crate::store) fn emit_event(
-        &mut self,
-        kind: u8,
-        revision: u64,
-        key: &[u8],
-        value: &[u8],
-    ) {
+    pub fn emit_event(&mut self, kind: u8, revision: u64, key: &[u8], value: &[u8]) {
         let change = Change {
             kind,
             cause: 0, // an ordinary change, not one caused by expiry or the like
@@ -73,26 +79,20 @@ impl Executor<'_> {
             key,
             value,
         };
-        self.apply_batch
-            .change_log
-            .push(change, self.clock.log_time);
+        self.change_log.push(change, self.log_time);
     }
 
     /// Executes the command that starts a watch. It keeps the change log recording for another
     /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
     /// from which to read.
-    pub(in crate::store) fn push_watch_start_result(&mut self) {
-        let position = self
-            .apply_batch
-            .change_log
-            .extend_recording(self.clock.log_time);
-        let group = self.context.group.to_le_bytes();
+    pub fn push_watch_start_result(&mut self, results: &mut ResultBuilder) {
+        let position = self.change_log.extend_recording(self.log_time);
+        let group = self.group.to_le_bytes();
         // The client needs the end of the range to find the next shard to watch.
-        let range_end = &self.context.descriptor.key_range.end;
-        let shard_info = [&group[..], &self.apply_batch.applied.cluster_id, range_end].concat();
+        let range_end = &self.key_range.end;
+        let shard_info = [&group[..], &self.cluster_id, range_end].concat();
         // The reply has the format of a key-value entry, with the position in place of the revision
         // and `shard_info` as the value.
-        self.result_builder
-            .push_entry(Some((position, &shard_info)));
+        results.push_entry(Some((position, &shard_info)));
     }
 }

@@ -55,19 +55,19 @@ pub(in crate::store) mod cause {
 
 #[derive(Clone, Copy)]
 pub(in crate::store) struct Change<'c> {
-    pub(in crate::store) kind: u8,
-    pub(in crate::store) cause: u8,
-    pub(in crate::store) revision: u64,
-    pub(in crate::store) key: &'c [u8],
-    pub(in crate::store) value: &'c [u8],
+    pub kind: u8,
+    pub cause: u8,
+    pub revision: u64,
+    pub key: &'c [u8],
+    pub value: &'c [u8],
 }
 
 impl Change<'_> {
-    pub(in crate::store) fn encoded_len(&self) -> usize {
+    pub fn encoded_len(&self) -> usize {
         CHANGE_HEADER_BYTES + self.key.len() + self.value.len()
     }
 
-    pub(in crate::store) fn encode(&self, position: u64, out: &mut Vec<u8>) {
+    pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
         let header = ChangeHeader::new(
             self.kind,
@@ -179,10 +179,7 @@ pub(in crate::store) struct ChangeLog {
 impl ChangeLog {
     /// Reads the head and the last page. `group_keyspace` identifies the RocksDB key prefix under
     /// which the group stores its change log.
-    pub(in crate::store) fn load(
-        database: &Database,
-        group_keyspace: u32,
-    ) -> Result<ChangeLog, StoreError> {
+    pub fn load(database: &Database, group_keyspace: u32) -> Result<ChangeLog, StoreError> {
         let get = |key: &[u8]| {
             database.get(
                 &[&group_prefix(group_keyspace)[..], key].concat(),
@@ -206,29 +203,29 @@ impl ChangeLog {
 
     /// Returns an empty change log for the new group that a shard split creates. It inherits this
     /// log's recording deadline, so that no change is lost while watchers move to the new group.
-    pub(in crate::store) fn for_split_child(&self) -> ChangeLog {
+    pub fn for_split_child(&self) -> ChangeLog {
         let mut child = ChangeLog::default();
         child.head.record_until = self.head.record_until;
         child
     }
 
-    pub(in crate::store) fn head(&self) -> ChangeLogHead {
+    pub fn head(&self) -> ChangeLogHead {
         self.head
     }
 
     /// Returns the size of the changes since the last `add_to_write_batch`.
-    pub(in crate::store) fn pending_bytes(&self) -> usize {
+    pub fn pending_bytes(&self) -> usize {
         (self.head.end - self.last_batched_head.end) as usize
     }
 
     #[inline]
-    pub(in crate::store) fn is_recording(&self) -> bool {
+    pub fn is_recording(&self) -> bool {
         self.head.record_until != 0
     }
 
     /// Keeps recording on for one retention period after `time`. Returns the position of the next
     /// change.
-    pub(in crate::store) fn extend_recording(&mut self, time: u64) -> u64 {
+    pub fn extend_recording(&mut self, time: u64) -> u64 {
         self.head.record_until = time + CHANGE_LOG_RETENTION_MS as u64;
         self.head.end
     }
@@ -236,7 +233,7 @@ impl ChangeLog {
     /// Advances `floor` past old changes. Changes carry no timestamps, so this notes `end` once per
     /// retention period, and discards up to the previous note. A change is thus retained for
     /// between one and two periods.
-    pub(in crate::store) fn discard_old(&mut self, time: u64) {
+    pub fn discard_old(&mut self, time: u64) {
         let head = &mut self.head;
         if head.floor < head.end
             && time.saturating_sub(head.next_floor_time) >= CHANGE_LOG_RETENTION_MS as u64
@@ -248,7 +245,7 @@ impl ChangeLog {
 
     /// Appends a change that was made at `time`. If the recording deadline has passed, stops
     /// recording instead.
-    pub(in crate::store) fn push(&mut self, change: Change<'_>, time: u64) {
+    pub fn push(&mut self, change: Change<'_>, time: u64) {
         if time >= self.head.record_until {
             return self.stop_recording();
         }
@@ -270,7 +267,7 @@ impl ChangeLog {
 
     /// Called when a change is not recorded. Turns recording off, and invalidates all positions
     /// issued so far.
-    pub(in crate::store) fn stop_recording(&mut self) {
+    pub fn stop_recording(&mut self) {
         if self.is_recording() {
             // Pad the stream to the next page boundary and move `floor` there. At least one byte is
             // skipped, because a watcher may hold the current `end` as its position.
@@ -283,7 +280,7 @@ impl ChangeLog {
 
     /// Discards the changes since `head()` returned `old_head`. They must not be in a write batch
     /// yet.
-    pub(in crate::store) fn undo(&mut self, old_head: ChangeLogHead) {
+    pub fn undo(&mut self, old_head: ChangeLogHead) {
         self.tail
             .truncate(self.tail.len() - (self.head.end - old_head.end) as usize);
         self.first_change_positions
@@ -294,11 +291,7 @@ impl ChangeLog {
     /// Adds the changed head and pages to `write_batch`, and deletes obsolete pages. Afterwards
     /// exactly the pages from `floor` to `end` are stored, so the rows do not depend on how a
     /// replica batches its writes. `group_keyspace` is as for `load`.
-    pub(in crate::store) fn add_to_write_batch(
-        &mut self,
-        group_keyspace: u32,
-        write_batch: &mut WriteBatchBuilder,
-    ) {
+    pub fn add_to_write_batch(&mut self, group_keyspace: u32, write_batch: &mut WriteBatchBuilder) {
         let (head, old_head) = (self.head, self.last_batched_head);
         if head == old_head {
             return;

@@ -19,14 +19,14 @@ use flatbuffers::FlatBufferBuilder;
 use super::change_log::{
     CHANGE_HEADER_BYTES, Change, ChangeLogHead, STORED_PAGE_BYTES, change, parse_page,
 };
+use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
-use crate::command::{ParsedChangeRequest, parse_changes};
 use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, StoredValue, change_log_page_key, data_row_range_between,
-    group_prefix,
+    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, change_log_page_key, data_row_range_between, group_prefix,
 };
-use crate::store::{ReadSnapshot, Store, StoreError};
+use crate::store::db::value::StoredValue;
+use crate::store::{ReadSnapshot, StoreError};
 
 /// The most bytes of changes or keys that are scanned for one page.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
@@ -34,40 +34,35 @@ const SCAN_BYTES_MAX: usize = 1024 * 1024;
 /// response for `next_unsent_key` and the other fields.
 const CHANGES_BYTES_MAX: usize = REPLY_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
-impl Store {
-    /// Handles a `ChangeRequest` and appends a `ChangePage` to `out`. May read from disk. The page
-    /// is empty if this replica has not reached the requested position.
-    ///
-    /// Fails with `HistoryLost` if the position is too old or invalid, and with `WrongShard` if the
-    /// group has no state on this node.
-    pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
-        let parsed = parse_changes(request)?;
-        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
-        // The RocksDB key prefix of the group's own rows, which include its change log.
-        let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
-        // The head row holds the bounds of the change log: `floor` is its oldest readable position,
-        // and `end` follows its newest change.
-        let head =
-            ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
-        if parsed.position < head.floor {
-            return Err(StoreError::HistoryLost);
-        }
-        let mut page = ChangePageBuilder {
-            request: parsed,
-            position: parsed.position,
-            next_unsent_key: parsed.next_unsent_key.to_vec(),
-            changes: Vec::new(),
-        };
-        let mut reader = ChangeLogReader::open(&snapshot, parsed.position, head.end)?;
-        // `kinds` is a bit set of the wanted kinds of change, such as put and delete. If it is
-        // empty, the caller only wants to learn where the change log ends.
-        let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
-        if is_caught_up && !parsed.next_unsent_key.is_empty() {
-            page.add_initial_keys(&snapshot)?;
-        }
-        page.finish(head.end, out);
-        Ok(())
+/// Implements `Store::changes`.
+pub(in crate::store) fn read_change_page(
+    snapshot: &ReadSnapshot,
+    parsed: ParsedChangeRequest<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), StoreError> {
+    // The RocksDB key prefix of the group's own rows, which include its change log.
+    let prefix = group_prefix(snapshot.descriptor().group_keyspace.id());
+    // The head row holds the bounds of the change log: `floor` is its oldest readable position,
+    // and `end` follows its newest change.
+    let head = ChangeLogHead::decode(snapshot.get(&prefix, &[CHANGE_LOG_HEAD_TAG])?.as_deref())?;
+    if parsed.position < head.floor {
+        return Err(StoreError::HistoryLost);
     }
+    let mut page = ChangePageBuilder {
+        request: parsed,
+        position: parsed.position,
+        next_unsent_key: parsed.next_unsent_key.to_vec(),
+        changes: Vec::new(),
+    };
+    let mut reader = ChangeLogReader::open(snapshot, parsed.position, head.end)?;
+    // `kinds` is a bit set of the wanted kinds of change, such as put and delete. If it is
+    // empty, the caller only wants to learn where the change log ends.
+    let is_caught_up = parsed.kinds != 0 && page.add_changes(&mut reader)?;
+    if is_caught_up && !parsed.next_unsent_key.is_empty() {
+        page.add_initial_keys(snapshot)?;
+    }
+    page.finish(head.end, out);
+    Ok(())
 }
 
 struct ChangePageBuilder<'r> {

@@ -1,0 +1,258 @@
+//! Key access during command execution. A key's value is its latest write in the *overlay*, or else
+//! its row in RocksDB. The overlay is the in-memory list of writes that executed *records* (Raft
+//! log entries) have made, and that are not in RocksDB yet.
+//!
+//! Reads are charged to the *cost budget*, a limit on the work of one record (see `cost.rs`). All
+//! replicas must charge the same amounts, because the budget decides which commands are rejected.
+
+use rocksdb::DBPinnableSlice;
+
+use super::cost::CostBudget;
+use super::overlay::{self, Overlay, Value};
+use crate::store::db::database::Database;
+use crate::store::db::keys::{NEVER, Prefix, data_prefix, timer_prefix};
+use crate::store::db::value::StoredValue;
+use crate::store::expiry::clock::ExpiryClock;
+use crate::store::watch::change_log::cause;
+use crate::store::{KeyRange, StoreError};
+
+/// Where a key's value is after all preceding commands. It does not borrow the overlay, so that the
+/// caller can keep writing; the methods that read the value take the overlay as an argument.
+pub(in crate::store) enum CurrentValue<'d> {
+    Absent,
+    /// The position of a write in the overlay.
+    InOverlay(usize),
+    InDatabase(DBPinnableSlice<'d>),
+}
+
+impl CurrentValue<'_> {
+    /// Returns the value with its revision (version number) and expiry time, whether it is in
+    /// `overlay` or in RocksDB.
+    pub fn stored<'s>(&'s self, overlay: &'s Overlay) -> Option<StoredValue<'s>> {
+        match self {
+            CurrentValue::Absent => None,
+            CurrentValue::InOverlay(position) => overlay.stored_value(&overlay.writes()[*position]),
+            // `StagedData::fetch` has already validated the value's header.
+            CurrentValue::InDatabase(row) => StoredValue::parse(row).ok(),
+        }
+    }
+
+    /// Like `stored`, but returns only the revision and the value.
+    pub fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
+        let stored = self.stored(overlay)?;
+        Some((stored.revision, stored.bytes))
+    }
+
+    pub fn expires_at(&self, overlay: &Overlay) -> u64 {
+        self.stored(overlay)
+            .map_or(NEVER, |stored| stored.expires_at)
+    }
+}
+
+/// Reads RocksDB during execution. Each method fails with `Busy` if RocksDB is not up to date, or
+/// if the read would block a thread that must not block. The record is then executed again later.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct StoredRows<'a> {
+    /// `None` while the previous apply batch is closed but not yet written. Its writes are then
+    /// neither in the overlay nor in RocksDB.
+    database: Option<&'a Database>,
+    no_slowdown: bool,
+}
+
+impl<'a> StoredRows<'a> {
+    pub fn new(database: Option<&'a Database>, no_slowdown: bool) -> StoredRows<'a> {
+        StoredRows {
+            database,
+            no_slowdown,
+        }
+    }
+
+    pub fn get(self, key: &[u8]) -> Result<Option<DBPinnableSlice<'a>>, StoreError> {
+        let database = self.database.ok_or(StoreError::Busy)?;
+        match self.no_slowdown {
+            true => database.get(key, &database.cache_only_options),
+            false => database.get(key, &database.disk_options),
+        }
+    }
+
+    /// Returns the database for a range scan, which may take long even if all rows are cached.
+    pub fn for_scan(self) -> Result<&'a Database, StoreError> {
+        let database = self.database.filter(|_| !self.no_slowdown);
+        database.ok_or(StoreError::Busy)
+    }
+}
+
+/// A shard's keys and their expiry timers, as the commands of one record read and write them.
+pub(in crate::store) struct StagedData<'a> {
+    pub overlay: &'a mut Overlay,
+    pub timers: &'a mut Overlay,
+    pub stored: StoredRows<'a>,
+    pub budget: &'a mut CostBudget,
+    pub key_range: &'a KeyRange,
+    /// The numeric prefix of the shard's data and timer rows in RocksDB.
+    pub keyspace: u32,
+    /// The time at the record, which decides expiry.
+    pub clock: ExpiryClock,
+    /// The position of the record's first write in `overlay`.
+    pub first_write_of_record: usize,
+    /// A reusable buffer for building RocksDB keys.
+    pub key_buffer: &'a mut Vec<u8>,
+}
+
+impl<'a> StagedData<'a> {
+    /// Looks up `key` in the overlay and then in RocksDB. An expired key is absent. The caller
+    /// charges the budget for the returned value. Fails with `Busy`, as `StoredRows` does.
+    pub fn current(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
+        let current = self.current_including_expired(key)?;
+        match current.stored(self.overlay) {
+            Some(stored) if self.clock.has_passed(stored.expires_at) => {
+                // The caller will not see the expired value, so charge for reading it here.
+                self.budget.charge(stored.bytes.len());
+                Ok(CurrentValue::Absent)
+            }
+            _ => Ok(current),
+        }
+    }
+
+    pub fn current_including_expired(
+        &mut self,
+        key: &[u8],
+    ) -> Result<CurrentValue<'a>, StoreError> {
+        let overlay_position = self.overlay.find(key);
+        self.fetch(overlay_position, data_prefix(self.keyspace), key)
+    }
+
+    /// Returns the timer row of `key`, which schedules its expiry. Timer rows have their own
+    /// overlay, `timers`; pass that one to the methods of the returned value.
+    pub fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
+        let overlay_position = self.timers.find(key);
+        self.fetch(overlay_position, timer_prefix(self.keyspace), key)
+    }
+
+    /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
+    /// from RocksDB. `prefix` selects the Raft group's data rows or timer rows.
+    pub fn fetch(
+        &mut self,
+        overlay_position: Option<usize>,
+        prefix: Prefix,
+        key: &[u8],
+    ) -> Result<CurrentValue<'a>, StoreError> {
+        self.budget.check_call_limit()?;
+        if let Some(position) = overlay_position {
+            return Ok(CurrentValue::InOverlay(position));
+        }
+        self.key_buffer.clear();
+        self.key_buffer.extend_from_slice(&prefix);
+        self.key_buffer.extend_from_slice(key);
+        let Some(row) = self.stored.get(self.key_buffer)? else {
+            return Ok(CurrentValue::Absent);
+        };
+        // Report a corrupt row here, so that `CurrentValue::stored` cannot fail.
+        StoredValue::parse(&row)?;
+        Ok(CurrentValue::InDatabase(row))
+    }
+
+    /// Like `current`, but charges the value's length to the cost budget, unless the current record
+    /// wrote the value. Older writes are charged even if they are still in the overlay, because
+    /// another replica may have to read them from RocksDB.
+    pub fn read_and_charge(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
+        let current = self.current(key)?;
+        let is_written_by_this_record = match &current {
+            CurrentValue::InOverlay(position) => *position >= self.first_write_of_record,
+            _ => false,
+        };
+        if !is_written_by_this_record {
+            let entry = current.entry(self.overlay);
+            self.budget
+                .charge(entry.map_or(0, |(_, value)| value.len()));
+        }
+        Ok(current)
+    }
+
+    /// Returns true if an append in the current record produced the value. Appends produce a
+    /// `Value::Buffer`, which a further append extends without copying.
+    pub fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {
+        match current {
+            CurrentValue::InOverlay(position) => {
+                *position >= self.first_write_of_record
+                    && matches!(self.overlay.writes()[*position].value, Value::Buffer { .. })
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the TTL time that is `ttl_ms` after that of the current record. A TTL of zero yields
+    /// `NEVER`.
+    #[inline]
+    pub fn expiry_time(&self, ttl_ms: u64) -> u64 {
+        match ttl_ms {
+            0 => NEVER,
+            _ => self.clock.ttl_time().saturating_add(ttl_ms),
+        }
+    }
+
+    /// Sets the expiry time and the timer of `key`. The most recent write must be a put of `key`.
+    #[inline]
+    pub fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
+        if expires_at != NEVER {
+            self.overlay.last_write().expires_at = expires_at;
+            let due = self.clock.deadline(expires_at);
+            self.timers.put(key, due, &[]);
+        }
+    }
+
+    /// Changes a key's expiry time, and keeps its value and revision. Returns true if it exists.
+    pub fn update_expiry(&mut self, key: &[u8], expires_at: u64) -> Result<bool, StoreError> {
+        let current = self.current(key)?;
+        let Some(stored) = current.stored(self.overlay) else {
+            return Ok(false);
+        };
+        let (revision, value) = (stored.revision, stored.bytes.to_vec());
+        self.budget.charge(value.len());
+        self.overlay.put(key, revision, &value);
+        // Watches report such a write as a change of the TTL, not as a put.
+        self.overlay.last_write().is_ttl_only = true;
+        match expires_at {
+            NEVER => self.delete_unneeded_timer(key),
+            _ => self.set_expiry_of_last_write(key, expires_at),
+        }
+        Ok(true)
+    }
+
+    /// Deletes the timer of a key that no longer has a TTL.
+    fn delete_unneeded_timer(&mut self, key: &[u8]) {
+        // Every write in `timers` carries a due time, from which the leader schedules its next
+        // search for expired keys. A deletion must not cause a search.
+        self.timers.delete(key, /* due */ NEVER);
+    }
+
+    /// Deletes the key if it has expired. The deletion gets `revision`. Returns `None` if the key
+    /// is now absent. Otherwise, returns the revision and the expiry time of the live key.
+    pub fn delete_if_expired(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<(u64, u64)>, StoreError> {
+        let current = self.current_including_expired(key)?;
+        let Some(stored) = current.stored(self.overlay) else {
+            return Ok(None);
+        };
+        self.budget.charge(stored.bytes.len());
+        if !self.clock.has_passed(stored.expires_at) {
+            return Ok(Some((stored.revision, stored.expires_at)));
+        }
+        self.overlay.delete(key, revision);
+        self.overlay.last_write().cause = cause::EXPIRED;
+        Ok(None)
+    }
+
+    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
+    pub fn savepoint(&self) -> [overlay::Savepoint; 2] {
+        [self.overlay.savepoint(), self.timers.savepoint()]
+    }
+
+    pub fn undo(&mut self, [data, timers]: [overlay::Savepoint; 2]) {
+        self.overlay.undo(data);
+        self.timers.undo(timers);
+    }
+}

@@ -1,0 +1,77 @@
+//! The header of a stored value, which holds its revision and expiry time. `keys.rs` shows the
+//! layout.
+
+use super::keys::{NEVER, split_u64};
+use crate::store::StoreError;
+use crate::store::expiry::clock::ExpiryClock;
+
+const VALUE_WITHOUT_TTL: u8 = 1;
+const VALUE_WITH_TTL: u8 = 2;
+const HEADER_BYTES_WITHOUT_TTL: usize = 9;
+const HEADER_BYTES_WITH_TTL: usize = 17;
+
+/// A client's value, with the fields of its header.
+#[derive(Clone, Copy)]
+pub struct StoredValue<'v> {
+    pub(in crate::store) revision: u64,
+    /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
+    pub(in crate::store) expires_at: u64,
+    pub bytes: &'v [u8],
+}
+
+impl<'v> StoredValue<'v> {
+    /// Returns a timer row, which schedules the expiry of a key. It has its due time in place of
+    /// the revision, and does not itself expire.
+    pub fn timer(due: u64) -> StoredValue<'v> {
+        StoredValue {
+            revision: due,
+            expires_at: NEVER,
+            bytes: &[],
+        }
+    }
+
+    #[inline]
+    pub fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
+        StoredValue::decode(row)
+            .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
+    }
+
+    /// Parses a row's value. Returns `None` if the key has expired by `clock`.
+    #[inline]
+    pub(in crate::store) fn parse_if_live(
+        row: &'v [u8],
+        clock: ExpiryClock,
+    ) -> Result<Option<StoredValue<'v>>, StoreError> {
+        Ok(Some(StoredValue::parse(row)?).filter(|stored| !clock.has_passed(stored.expires_at)))
+    }
+
+    #[inline]
+    fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
+        let (&version, rest) = row.split_first()?;
+        let (revision, rest) = split_u64(rest)?;
+        let (expires_at, bytes) = match version {
+            VALUE_WITHOUT_TTL => (NEVER, rest),
+            VALUE_WITH_TTL => split_u64(rest)?,
+            _ => return None,
+        };
+        Some(StoredValue {
+            revision,
+            expires_at,
+            bytes,
+        })
+    }
+
+    /// Returns a buffer with the encoded header, and the header's length.
+    #[inline]
+    pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {
+        let (version, length) = match self.expires_at {
+            NEVER => (VALUE_WITHOUT_TTL, HEADER_BYTES_WITHOUT_TTL),
+            _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),
+        };
+        let mut header = [0; HEADER_BYTES_WITH_TTL];
+        header[0] = version;
+        header[1..9].copy_from_slice(&self.revision.to_le_bytes());
+        header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
+        (header, length)
+    }
+}

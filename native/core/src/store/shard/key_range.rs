@@ -1,0 +1,106 @@
+//! The range of keys that a Raft group serves, and how a split divides it.
+
+use crate::command::limits::KEY_BYTES_MAX;
+use crate::command::{Command, kind};
+
+/// The keys that a group serves.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRange {
+    /// The inclusive start. Empty means unbounded.
+    pub start: Vec<u8>,
+    /// The exclusive end. Empty means unbounded.
+    pub end: Vec<u8>,
+    /// True if the group holds system keys (cluster metadata) instead of client keys.
+    pub system: bool,
+}
+
+impl KeyRange {
+    /// Returns true if the range is unbounded at both ends.
+    pub fn has_all_keys(&self) -> bool {
+        self.start.is_empty() && self.end.is_empty()
+    }
+
+    /// Returns true if the range is not empty and its bounds are within the key size limit.
+    pub fn is_valid(&self) -> bool {
+        let are_bounds_within_limit = self.start.len().max(self.end.len()) <= KEY_BYTES_MAX;
+        are_bounds_within_limit && (self.end.is_empty() || self.start < self.end)
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
+    }
+
+    pub(in crate::store) fn contains_client_key(&self, key: &[u8]) -> bool {
+        !self.system && self.contains(key)
+    }
+
+    /// Returns true if all of `[first, end)` is within this range. An empty bound is unbounded.
+    pub fn covers(&self, first: &[u8], end: &[u8]) -> bool {
+        let is_end_within = self.end.is_empty() || (!end.is_empty() && end <= &self.end[..]);
+        first >= &self.start[..] && is_end_within
+    }
+
+    pub(super) fn contains_keys_of(&self, command: &Command<'_>) -> bool {
+        match command.kind {
+            // These commands begin a transaction and open a client session. They have no key.
+            kind::TRANSACT | kind::REGISTER => true,
+            // Without a key, this command only advances the group's replicated clock.
+            kind::EXPIRE if command.key.is_empty() => true,
+            // The command deletes the range from `key` to `value`.
+            kind::DELETE_RANGE => self.covers(command.key, command.value),
+            _ => self.contains(command.key),
+        }
+    }
+
+    /// Returns the ranges of the parent and the child after a split at `key`, or `None` if that
+    /// split is invalid. The parent is the existing group, and keeps the lower keys.
+    ///
+    /// A new cluster has one group for both client keys and system keys. Its first split, marked by
+    /// an empty `key`, separates the two: the child gets all client keys, and the parent keeps the
+    /// system keys.
+    pub(in crate::store) fn split(&self, key: &[u8]) -> Option<(KeyRange, KeyRange)> {
+        if key.is_empty() {
+            let parent = KeyRange {
+                system: true,
+                ..KeyRange::default()
+            };
+            return (*self == KeyRange::default()).then(|| (parent, KeyRange::default()));
+        }
+        let (mut parent, mut child) = (self.clone(), self.clone());
+        (parent.end, child.start) = (key.to_vec(), key.to_vec());
+        (self.contains(key) && key > &self.start[..]).then_some((parent, child))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyRange;
+
+    #[test]
+    fn a_key_range_includes_its_start_and_excludes_its_end() {
+        let key_range = |start: &str, end: &str| KeyRange {
+            start: start.into(),
+            end: end.into(),
+            system: false,
+        };
+        let middle = key_range("b", "m");
+        assert!(middle.contains(b"b") && middle.contains(b"lz"));
+        assert!(!middle.contains(b"az") && !middle.contains(b"m"));
+        assert!(
+            middle.covers(b"b", b"m") && !middle.covers(b"", b"m") && !middle.covers(b"b", b"")
+        );
+        assert!(key_range("", "m").covers(b"", b"c") && !key_range("", "m").covers(b"", b""));
+        assert!(key_range("m", "").covers(b"m", b"") && KeyRange::default().covers(b"", b""));
+
+        assert_eq!(
+            middle.split(b"c"),
+            Some((key_range("b", "c"), key_range("c", "m")))
+        );
+        for key in ["", "b", "a", "m", "z"] {
+            assert_eq!(middle.split(key.as_bytes()), None, "{key:?}");
+        }
+        let (parent, child) = KeyRange::default().split(b"").unwrap();
+        assert!(parent.system && parent.has_all_keys() && child == KeyRange::default());
+        assert_eq!(parent.split(b""), None);
+    }
+}
