@@ -30,6 +30,7 @@ import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards, type LocalShardsDeps } from './local-shards.js';
 import type { PendingRequest } from './pending-request.js';
+import { RaftEvents } from './raft-events.js';
 import { CachedReads } from './reads/cached-reads.js';
 import { ScanHandler } from './reads/scan-handler.js';
 import { RequestBudget } from './request-budget.js';
@@ -92,7 +93,10 @@ export interface KvServiceOptions {
   readonly onFailed: (error: EraftError) => void;
 }
 
-export function createKvService(multiRaft: MultiRaft, options: KvServiceOptions): KvService {
+export function createKvService(
+  multiRaft: MultiRaft,
+  options: KvServiceOptions,
+): { service: KvService; raftEvents: RaftEvents } {
   const { log, stateMachine, network, tls, random, logger, limits, counters, version, certificates, vitals } = options;
   const { bootstrapId, inflightBatchesMax, readSnapshotsMax, readSnapshotIdleMs, onRoleChange, onFailed } = options;
   const { nodeId, tags, bufferPool, wallClocks } = multiRaft;
@@ -277,7 +281,7 @@ export function createKvService(multiRaft: MultiRaft, options: KvServiceOptions)
   );
 
   const advertiseClientAddress = (address: string) => multiRaft.advertiseClientAddress(address);
-  return new KvService({
+  const raftEvents = new RaftEvents({
     cluster,
     tags,
     wallClocks,
@@ -288,23 +292,38 @@ export function createKvService(multiRaft: MultiRaft, options: KvServiceOptions)
     leaders,
     peerRequesters,
     localShards,
-    cachedReads,
     readSnapshots,
     crossShardSnapshots,
     snapshotParticipant,
     splitter,
     handshakes,
     users,
-    snapshots,
-    backupSource,
     backups,
     compactions,
     placement,
     autopilot,
     statusCollector,
     readiness,
-    advertiseClientAddress,
     onRoleChange,
     onFailed,
   });
+  const service = new KvService({
+    cluster,
+    wallClocks,
+    router,
+    forwarder,
+    dispatcher,
+    leaders,
+    localShards,
+    cachedReads,
+    handshakes,
+    snapshots,
+    backupSource,
+    statusCollector,
+    readiness,
+    advertiseClientAddress,
+    access: users.access,
+    raftEvents,
+  });
+  return { service, raftEvents };
 }

@@ -148,7 +148,7 @@ export class KvNode {
       const vitals = options.environment?.clock
         ? undefined
         : new VitalSigns({ cluster: multiRaft, clock, counters, storage, dir: options.dir });
-      const service = createKvService(multiRaft, {
+      const { service, raftEvents } = createKvService(multiRaft, {
         log: storage.log,
         stateMachine: storage.stateMachine,
         network,
@@ -174,7 +174,7 @@ export class KvNode {
         { id: nodeId, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
         events,
       );
-      await multiRaft.start(service);
+      await multiRaft.start(raftEvents);
       return node;
     } catch (error) {
       await storage.close();
@@ -237,24 +237,24 @@ export class KvNode {
 
   metrics(): MetricsSnapshot {
     const { entryCounts, replicas } = this.#multiRaft;
-    const { raft, applier } = this.#multiRaft.metaReplica;
+    const meta = this.#multiRaft.metaReplica;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
     return {
       role: this.service.role,
-      term: raft.term,
-      leader: raft.leader,
-      commitIndex: raft.commit,
-      appliedIndex: applier.applied,
-      lastIndex: raft.lastIndex,
+      term: meta.term,
+      leader: meta.leader,
+      commitIndex: meta.commitIndex,
+      appliedIndex: meta.appliedIndex,
+      lastIndex: meta.lastIndex,
       revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
       ...(isDown
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
         : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       // A replica that has applied nothing is still waiting for its initial data, and is not counted.
       shardsLeaderless: replicas.filter(
-        (replica) => replica.groupId !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
+        (replica) => replica.groupId !== META_GROUP && replica.appliedIndex > 0 && replica.leader === 0,
       ).length,
       consistency: this.#multiRaft.consistencyChecker.status,
       logBytes,
@@ -278,7 +278,7 @@ export class KvNode {
         // `queuedBytes: _` leaves that field out of the metrics.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
-      snapshotInstalling: replicas.some((replica) => replica.raft.installing) ? 1 : 0,
+      snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),
     };
   }

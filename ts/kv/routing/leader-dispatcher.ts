@@ -69,7 +69,7 @@ export class LeaderDispatcher {
     return false;
   }
 
-  /** Forwards, queues or rejects a request that this node cannot serve. */
+  /** Forwards, queues or rejects a request that this node cannot serve. By default, it follows the shard map. */
   forward(frame: Uint8Array, pending: PendingRequest, route: Route = pending.group): void {
     const { rejections } = this.#deps;
     if (pending.isLeaderOnly && !this.#mayForwardAgain(pending, route)) rejections.rejectNotLeader(pending);

@@ -134,6 +134,10 @@ export class Router {
     this.#deadlines.failAll(makeError);
   }
 
+  get isClosed(): boolean {
+    return this.#makeClosedError !== null;
+  }
+
   /** @throws EraftError if the router is closed. */
   assertOpen(): void {
     if (this.#makeClosedError !== null) throw this.#makeClosedError(/* inDoubt */ false);

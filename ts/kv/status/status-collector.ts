@@ -24,6 +24,7 @@ import {
 } from './status.js';
 import type { VitalSigns } from './vital-signs.js';
 
+const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BYTES = new Uint8Array(0);
 
 interface StatusCollectorDeps {
@@ -148,7 +149,7 @@ export class StatusCollector {
    * Returns the cluster status. Concurrent callers share one round of requests to the peers, unless that round's
    * deadline is later than the new caller's.
    */
-  clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS): Promise<ClusterStatus> {
     const deadline = this.#deps.clock.now() + timeoutMs;
     if (this.#collectionInFlight === null || this.#collectionInFlight.deadline > deadline) {
       const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
@@ -161,7 +162,7 @@ export class StatusCollector {
   }
 
   /** Returns the status of every node, sorted by node id. */
-  async nodeStatuses(timeoutMs: number): Promise<NodeStatus[]> {
+  async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS): Promise<NodeStatus[]> {
     const { cluster, nodeId } = this.#deps;
     const others = cluster.membership.ids.filter((id) => id !== nodeId);
     const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));

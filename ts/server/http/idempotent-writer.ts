@@ -277,7 +277,8 @@ export class IdempotentWriter {
   }
 
   #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
-    stampRequest(frame, kind, /* requestId */ 0, timeoutMs, group);
+    // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
+    stampRequest(frame, kind, /* requestId */ 1, timeoutMs, group);
     const send = (requester: Requester): void => this.#service.handle(frame, requester);
     return responseTo(send, responseKind, (body) => decode(copySlice(body, 0, body.length)));
   }
