@@ -16,7 +16,7 @@ pub(crate) type Samples = Vec<Vec<u8>>;
 pub struct Decoder {
     pub(crate) name: &'static str,
     /// Returns valid sample inputs.
-    samples: fn() -> Samples,
+    pub(crate) samples: fn() -> Samples,
     /// Decodes an input and returns true if it is accepted. Panics if an invariant is violated. May
     /// first fix the input's checksums.
     check: fn(&mut [u8]) -> bool,
