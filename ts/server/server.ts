@@ -36,6 +36,8 @@ export type { BackendChoice } from './backends/open-backend.js';
 export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
+import { writerSelector } from './http/request-context.js';
+
 /**
  * How long a shutdown waits for clients to move to the new leader. Clients normally need less time than this (see
  * ts/client/transport/network-transport.ts).
@@ -156,18 +158,15 @@ export class Server implements AsyncDisposable {
     const trendRecorder = new TrendRecorder(service, environment.clock, this.#logger);
     this.#trendRecorder = trendRecorder;
     this.#kv = kv;
+    const idempotentWriter = new IdempotentWriter(service, environment.random, environment.clock);
     this.#http.attach({
       environment,
       service,
       kv,
-      cluster: kv.cluster,
-      users: kv.users,
-      write: keyValueWriter(kv),
-      // Unlike `write`, this deduplicates retried requests.
-      idempotentWriter: new IdempotentWriter(service, environment.random, environment.clock),
-      status: () => service.clusterStatus(),
-      trend: () => trendRecorder.points,
-      metrics: () => metrics.read(),
+      selectWriter: writerSelector(keyValueWriter(kv), idempotentWriter),
+      idempotentWriter,
+      trendPoints: () => trendRecorder.points,
+      readMetrics: () => metrics.read(),
     });
     this.#hub.attach(service);
     this.#redis?.attach(service);

@@ -1,31 +1,37 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/http.md. `buildRoutes`
 // maps each path to its handler.
+
+import type { Bytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
+import type { KeyValueClient } from '../../client/key-value-client.js';
+import type { TrendPoint } from '../../doctor/trend.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
+import type { ServerEnvironment } from '../environment.js';
 import type { ServerLimits } from '../limits.js';
+import type { ServedService } from '../node-interface.js';
 import type { ResponseMemory } from '../response-memory.js';
 import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
-import { handleKeyRequest, KEY_PATH, KEY_QUERY_PATH } from './key.js';
+import type { IdempotentWriter } from './idempotent-writer.js';
+import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { changeNodes, listNodes } from './nodes.js';
 import { checkOrigin } from './origin.js';
 import { badRequest, Query } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
-import { health, metrics, ready, status, trend } from './probes.js';
+import { health, metricsResponse, ready, status, trend } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
 import {
   type Handler,
-  type HttpDeps,
   type RequestContext,
-  rejectIfBusyAndLeaderless,
   requestTimeoutMs,
   VALUE_BYTES_MAX,
+  type WriterSelector,
 } from './request-context.js';
 import { scan } from './scan.js';
 import { changeShards, listShards } from './shards.js';
@@ -52,14 +58,33 @@ interface ConcurrencyLimit {
   active: number;
 }
 
+/** Available once the node has recovered its data. `buildRoutes` passes each handler the ones that it uses. */
+interface HttpServices {
+  readonly environment: ServerEnvironment;
+  readonly service: ServedService;
+  /** An in-process client of `service`. */
+  readonly kv: KeyValueClient;
+  readonly selectWriter: WriterSelector;
+  readonly idempotentWriter: IdempotentWriter;
+  /** Returns the metric samples of the last hour. */
+  readonly trendPoints: () => readonly TrendPoint[];
+  /** Returns the body of /metrics. */
+  readonly readMetrics: () => string;
+}
+
+type Endpoint = (context: RequestContext, services: HttpServices) => ReturnType<Handler>;
+/** By HTTP method. */
+type Endpoints = Readonly<Record<string, Endpoint>>;
+
 interface Route {
-  readonly handlers: ReadonlyMap<string, Handler>;
+  readonly handlers: ReadonlyMap<string, Endpoint>;
   /** Undefined if the route has no concurrency limit. */
   readonly concurrency: ConcurrencyLimit | undefined;
   /** Zero if the route ignores request bodies. */
   readonly bodyBytesMax: number;
 }
 
+const LEADERLESS = 'the shard of this key has no leader, and too many requests are already waiting; retry later';
 const NO_BODY = new Uint8Array(0);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 
@@ -72,7 +97,7 @@ export class HttpApi {
   readonly #clock: Clock;
   readonly #routes: ReadonlyMap<string, Route>;
   readonly #consoleFiles = new ConsoleFiles();
-  #deps: HttpDeps | undefined;
+  #services: HttpServices | undefined;
   readonly #closing = new AbortController();
   #onIdle: (() => void) | undefined;
 
@@ -93,8 +118,8 @@ export class HttpApi {
   }
 
   /** Starts serving the API, once the node has recovered its data. Until then, API requests get status 503. */
-  attach(deps: HttpDeps): void {
-    this.#deps = deps;
+  attach(services: HttpServices): void {
+    this.#services = services;
   }
 
   /** Handles one request. Never throws, and always sends a response eventually. */
@@ -112,7 +137,7 @@ export class HttpApi {
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
   checkOrigin(request: Pick<BackendRequest, 'header'>): string | undefined {
-    return checkOrigin(request, this.#isLoopbackOnly, () => this.#deps?.service.status().address ?? '');
+    return checkOrigin(request, this.#isLoopbackOnly, () => this.#services?.service.status().address ?? '');
   }
 
   /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
@@ -187,22 +212,22 @@ export class HttpApi {
     if (this.#consoleFiles.has(request.path) && isGet(request.method)) return this.#consoleFiles.respond(request);
     const reason = this.checkOrigin(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
-    if (request.path === '/health' && isGet(request.method)) return health(this.#deps);
+    if (request.path === '/health' && isGet(request.method)) return health(this.#services?.service);
     const route = this.#findRoute(request.path);
     const handler = route.handlers.get(request.method);
     if (handler === undefined) throw methodNotAllowed(request.method, route);
-    const deps = this.#deps;
+    const services = this.#services;
     const closing = this.#closing.signal;
-    if (deps === undefined || closing.aborted) {
-      const state = deps === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
+    if (services === undefined || closing.aborted) {
+      const state = services === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    if (request.path === '/ready') return ready({ deps }); // readiness checks need no authentication
+    if (request.path === '/ready') return ready(services.service); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    const caller = deps.service.access.authenticate({
+    const caller = services.service.access.authenticate({
       protocol: 'http',
       socket: request,
       credentials,
@@ -221,19 +246,14 @@ export class HttpApi {
         request.path.length + request.query.length + body.length,
       );
       if (rejection !== undefined) throw rejection;
-      const result = await withConcurrencyLimit(concurrency, caller, (isBusy) =>
-        handler({
-          request,
-          body,
-          response,
-          deps,
-          caller,
-          responseMemory: this.#responseMemory,
-          signal,
-          closing,
-          isBusy,
-        }),
-      );
+      const responseMemory = this.#responseMemory;
+      const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
+        const rejectIfBusyAndLeaderless = (key: Bytes): void => {
+          if (isBusy && services.service.isShardLeaderless(key)) throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
+        };
+        const context = { request, body, response, caller, responseMemory, signal, closing, rejectIfBusyAndLeaderless };
+        return handler(context, services);
+      });
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
@@ -267,47 +287,62 @@ function buildRoutes({
     active: 0,
   };
   const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
-  const route = (
-    handlers: Readonly<Record<string, Handler>>,
-    concurrency?: ConcurrencyLimit,
-    bodyBytesMax = 0,
-  ): Route => {
+  const route = (handlers: Endpoints, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
     return { handlers: byMethod, concurrency, bodyBytesMax };
   };
-  const keyHandlers = {
-    GET: handleKeyRequest,
-    PUT: handleKeyRequest,
-    DELETE: handleKeyRequest,
-    POST: handleKeyRequest,
+  const audit =
+    (action: string, endpoint: Endpoint): Endpoint =>
+    (context, services) =>
+      audited(action, () => endpoint(context, services))(context);
+  const key: Endpoints = {
+    GET: (context, { kv }) => getKey(context, kv),
+    PUT: (context, { selectWriter }) => putKey(context, selectWriter),
+    DELETE: (context, { selectWriter }) => deleteKey(context, selectWriter),
+    POST: (context, { kv, selectWriter }) => postKey(context, kv, selectWriter),
   };
+  const users: Endpoints = {
+    GET: (context, { kv }) => listUsers(context, kv.users),
+    POST: audit('users', (context, { service, environment }) => changeUsers(context, service, environment)),
+  };
+  const snapshot: Endpoints = {
+    GET: audit('backup', (context, { kv, service, environment }) =>
+      streamSnapshot(context, kv, service, environment.clock),
+    ),
+    POST: audit('snapshot', (context, { service }) => createSnapshot(context, service)),
+  };
+  const nodes: Endpoints = {
+    GET: (context, { kv }) => listNodes(context, kv.cluster),
+    POST: audit('nodes', (context, { kv }) => changeNodes(context, kv.cluster)),
+  };
+  const shards: Endpoints = {
+    GET: (context, { kv }) => listShards(context, kv.cluster),
+    POST: audit('shards', (context, { kv }) => changeShards(context, kv.cluster)),
+  };
+  const transactions: Endpoints = { POST: (context, { selectWriter }) => transact(context, selectWriter) };
+  const sessions: Endpoints = { POST: (context, { idempotentWriter }) => openSession(context, idempotentWriter) };
+  const changes: Endpoint = (context, { kv, service, environment }) => watch(context, kv, service, environment.clock);
   return new Map([
-    [KEY_QUERY_PATH, route(keyHandlers, requests, VALUE_BYTES_MAX)],
-    ['/v1/transact', route({ POST: transact }, requests, httpBodyBytesMax)],
-    ['/v1/sessions', route({ POST: openSession }, requests)],
+    [KEY_QUERY_PATH, route(key, requests, VALUE_BYTES_MAX)],
+    ['/v1/transact', route(transactions, requests, httpBodyBytesMax)],
+    ['/v1/sessions', route(sessions, requests)],
     // `{ ...requests }` is a separate limit of the same size, so that an administrator can still remove a user whose
     // requests fill all slots of `requests`.
-    [
-      '/v1/users',
-      route({ GET: listUsers, POST: audited('users', changeUsers) }, { ...requests }, USERS_REQUEST_BYTES_MAX),
-    ],
+    ['/v1/users', route(users, { ...requests }, USERS_REQUEST_BYTES_MAX)],
     ['/v1/whoami', route({ GET: whoami })],
-    ['/v1/scan', route({ GET: scan }, downloads)],
-    ['/v1/watch', route({ GET: watch, POST: watch }, watches, VALUE_BYTES_MAX)],
-    [
-      '/v1/snapshot',
-      route({ GET: audited('backup', streamSnapshot), POST: audited('snapshot', createSnapshot) }, downloads),
-    ],
-    ['/v1/cluster/nodes', route({ GET: listNodes, POST: audited('nodes', changeNodes) }, requests)],
-    ['/v1/cluster/shards', route({ GET: listShards, POST: audited('shards', changeShards) }, requests)],
+    ['/v1/scan', route({ GET: (context, { kv }) => scan(context, kv) }, downloads)],
+    ['/v1/watch', route({ GET: changes, POST: changes }, watches, VALUE_BYTES_MAX)],
+    ['/v1/snapshot', route(snapshot, downloads)],
+    ['/v1/cluster/nodes', route(nodes, requests)],
+    ['/v1/cluster/shards', route(shards, requests)],
     // The recent metric samples that the web console charts.
-    ['/v1/trend', route({ GET: trend }, requests)],
-    ['/v1/status', route({ GET: status })],
-    ['/health', route({ GET: ({ deps }) => health(deps) })],
-    ['/ready', route({ GET: ready })],
-    ['/metrics', route({ GET: metrics })],
+    ['/v1/trend', route({ GET: (context, { trendPoints }) => trend(context, trendPoints()) }, requests)],
+    ['/v1/status', route({ GET: (context, { service }) => status(context, service) })],
+    ['/health', route({ GET: (_, { service }) => health(service) })],
+    ['/ready', route({ GET: (_, { service }) => ready(service) })],
+    ['/metrics', route({ GET: (_, { readMetrics }) => metricsResponse(readMetrics()) })],
   ]);
 }
 
@@ -355,14 +390,14 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
 }
 
 /** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
-async function openSession(context: RequestContext): Promise<HttpResponse> {
-  const { request, deps } = context;
+async function openSession(context: RequestContext, idempotentWriter: IdempotentWriter): Promise<HttpResponse> {
+  const { request } = context;
   if (request.header('idempotency-key') !== '')
     throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
-  rejectIfBusyAndLeaderless(context, query.bytes('key') ?? '');
+  context.rejectIfBusyAndLeaderless(query.bytes('key') ?? '');
   // The optional `key` selects the shard that stores the session.
-  const session = await deps.idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
+  const session = await idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
   // A session's writes are numbered from 1, so this is the Idempotency-Key of the first one.
   return jsonResponse(201, { session, idempotencyKey: `${session}-1` });
 }

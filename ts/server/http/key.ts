@@ -2,10 +2,10 @@
 // second form works for every key, because many clients remove the path segments `.` and `..`, even if they are
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
-import type { Condition, Operation } from '../../client/key-value.js';
+import type { Condition, KeyValue, Operation } from '../../client/key-value.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, rejectIfBusyAndLeaderless, requestTimeoutMs, selectWriter } from './request-context.js';
+import { type RequestContext, requestTimeoutMs, type WriterSelector } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
@@ -17,19 +17,6 @@ export const KEY_QUERY_PATH = '/v1/kv';
 const OPAQUE_CONTENT_HEADERS = { 'Content-Type': 'application/octet-stream', 'X-Content-Type-Options': 'nosniff' };
 /** The size limit of the body of an increment, which is a decimal integer. */
 const NUMBER_BYTES_MAX = 1_024;
-
-export async function handleKeyRequest(context: RequestContext): Promise<HttpResponse> {
-  switch (context.request.method) {
-    case 'PUT':
-      return put(context);
-    case 'DELETE':
-      return remove(context);
-    case 'POST':
-      return post(context);
-    default:
-      return get(context);
-  }
-}
 
 /**
  * Returns the key from the path or query, and the other parameters. Also sheds load.
@@ -46,15 +33,15 @@ function parseKeyAndQuery(
   const query = new Query(request.query, pathKey === undefined ? ['key', ...allowedParameters] : allowedParameters);
   const key = pathKey ?? query.bytes('key');
   if (key === undefined) throw badRequest('the key is missing; use /v1/kv?key=… or /v1/kv/…');
-  rejectIfBusyAndLeaderless(context, key);
+  context.rejectIfBusyAndLeaderless(key);
   return { key, query };
 }
 
-async function get(context: RequestContext): Promise<HttpResponse> {
-  const { request, deps, signal } = context;
+export async function getKey(context: RequestContext, kv: KeyValue): Promise<HttpResponse> {
+  const { request, signal } = context;
   const { key, query } = parseKeyAndQuery(context, ['consistency', 'minRevision', 'timeout']);
   const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
-  const entry = await deps.kv.getEntry(key, {
+  const entry = await kv.getEntry(key, {
     consistency: query.consistency(),
     timeoutMs: requestTimeoutMs(query),
     signal,
@@ -68,32 +55,41 @@ async function get(context: RequestContext): Promise<HttpResponse> {
   return { status: 200, headers, body: entry.value };
 }
 
-async function put(context: RequestContext): Promise<HttpResponse> {
+export async function putKey(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(context, ['ttlMs', 'timeout']);
   const operations = [{ put: key, value: context.body, ttlMs: parseTtl(query) }];
-  return write(context, query, { operations, when: parseConditions(context, key) });
+  return write(context, selectWriter, query, { operations, when: parseConditions(context, key) });
 }
 
-async function remove(context: RequestContext): Promise<HttpResponse> {
+export async function deleteKey(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(context, ['timeout']);
-  return write(context, query, { operations: [{ delete: key }], when: parseConditions(context, key) });
+  return write(context, selectWriter, query, { operations: [{ delete: key }], when: parseConditions(context, key) });
 }
 
-async function post(context: RequestContext): Promise<HttpResponse> {
+export async function postKey(
+  context: RequestContext,
+  kv: KeyValue,
+  selectWriter: WriterSelector,
+): Promise<HttpResponse> {
   const { key, query } = parseKeyAndQuery(context, ['op', 'ttlMs', 'timeout']);
   if (parseConditions(context, key).length > 0)
     throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE');
-  if (query.text('op') === 'touch') return touch(context, query, key);
-  return write(context, query, { operations: [parseOperation(query, key, context.body)], when: [] });
+  if (query.text('op') === 'touch') return touch(context, kv, query, key);
+  return write(context, selectWriter, query, { operations: [parseOperation(query, key, context.body)], when: [] });
 }
 
 /** Sets or clears a key's TTL. That is safe to repeat, so it needs no Idempotency-Key. */
-async function touch({ request, deps, signal }: RequestContext, query: Query, key: Uint8Array): Promise<HttpResponse> {
+async function touch(
+  { request, signal }: RequestContext,
+  kv: KeyValue,
+  query: Query,
+  key: Uint8Array,
+): Promise<HttpResponse> {
   if (request.header('idempotency-key') !== '')
     throw badRequest('touch does not accept an Idempotency-Key, because it is safe to retry without one');
   const ttlMs = query.text('ttlMs') === 'never' ? null : query.requiredInteger('ttlMs', Number.MAX_SAFE_INTEGER);
   // `touch` returns false if the key does not exist.
-  if (await deps.kv.touch(key, ttlMs, { timeoutMs: requestTimeoutMs(query), signal }))
+  if (await kv.touch(key, ttlMs, { timeoutMs: requestTimeoutMs(query), signal }))
     return jsonResponse(200, { ok: true });
   throw new HttpProblem(404, 'KEY_NOT_FOUND', 'not-applied', 'key not found');
 }
@@ -135,9 +131,14 @@ function parseConditions({ request }: RequestContext, key: Uint8Array): Conditio
   return when;
 }
 
-async function write(context: RequestContext, query: Query, httpWrite: HttpWrite): Promise<HttpResponse> {
+async function write(
+  context: RequestContext,
+  selectWriter: WriterSelector,
+  query: Query,
+  httpWrite: HttpWrite,
+): Promise<HttpResponse> {
   // If the request has an Idempotency-Key header, this writer applies a retried write only once.
-  const writer = selectWriter(context);
+  const writer = selectWriter(context.request);
   const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   // An append copies the whole value.

@@ -1,14 +1,15 @@
 // /v1/cluster/nodes: lists the cluster's nodes and changes its membership.
 import { UINT32_MAX } from '../../base/limits.js';
+import type { Cluster } from '../../client/admin/cluster.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
-export async function listNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+export async function listNodes({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  return jsonResponse(200, await deps.cluster.nodes({ timeoutMs, signal }));
+  return jsonResponse(200, await cluster.nodes({ timeoutMs, signal }));
 }
 
 /**
@@ -20,11 +21,10 @@ export async function listNodes({ request, deps, signal }: RequestContext): Prom
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+export async function changeNodes({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'force', 'timeout']);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
-  const { cluster } = deps;
   const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
   switch (query.text('op')) {
     case 'remove':

@@ -1,25 +1,27 @@
 // Health, readiness, status and metrics endpoints. They must respond under load, so none waits for the store, and only
 // /v1/trend (recent metric samples) is subject to the server's limit on concurrent requests.
 
+import type { TrendPoint } from '../../doctor/trend.js';
+import type { ServedService } from '../node-interface.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
-import type { HttpDeps, RequestContext } from './request-context.js';
+import type { RequestContext } from './request-context.js';
 
 /**
- * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `deps` is undefined while the
+ * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `service` is undefined while the
  * node is still recovering its data at startup, which counts as healthy.
  */
-export function health(deps: HttpDeps | undefined): HttpResponse {
-  const role = deps?.service.status().role;
+export function health(service: ServedService | undefined): HttpResponse {
+  const role = service?.status().role;
   return role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
 /** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
-export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
-  const { role } = deps.service.status();
+export function ready(service: ServedService): HttpResponse {
+  const { role } = service.status();
   // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
-  const { id: metaLeaderId } = deps.service.leader;
-  const reason = deps.service.notReadyReason;
+  const { id: metaLeaderId } = service.leader;
+  const reason = service.notReadyReason;
   const isReady = reason === undefined;
   return jsonResponse(
     isReady ? 200 : 503,
@@ -28,23 +30,23 @@ export function ready({ deps }: Pick<RequestContext, 'deps'>): HttpResponse {
   );
 }
 
-export async function metrics({ deps }: RequestContext): Promise<HttpResponse> {
-  return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body: deps.metrics() };
+export function metricsResponse(body: string): HttpResponse {
+  return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
 }
 
-export async function status({ request, deps }: RequestContext): Promise<HttpResponse> {
+export async function status({ request }: RequestContext, service: ServedService): Promise<HttpResponse> {
   new Query(request.query, []); // rejects any query parameter
-  return jsonResponse(200, await deps.status());
+  return jsonResponse(200, await service.clusterStatus());
 }
 
 /**
  * Returns the recent metric samples that the web console charts. The query parameter `after`, a time in milliseconds,
  * selects only newer ones.
  */
-export function trend({ request, deps }: RequestContext): HttpResponse {
+export function trend({ request }: RequestContext, points: readonly TrendPoint[]): HttpResponse {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
   return jsonResponse(
     200,
-    deps.trend().filter(({ timeMs }) => timeMs > afterMs),
+    points.filter(({ timeMs }) => timeMs > afterMs),
   );
 }

@@ -1,15 +1,8 @@
 // The context that HTTP handlers receive, and helpers that they share.
 import type { Bytes } from '../../base/bytes.js';
-import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { Cluster } from '../../client/admin/cluster.js';
-import type { Users } from '../../client/admin/users.js';
-import type { KeyValue } from '../../client/key-value.js';
-import type { TrendPoint } from '../../doctor/trend.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
-import type { ServerEnvironment } from '../environment.js';
-import type { ClusterStatus, ServedService } from '../node-interface.js';
 import type { ResponseMemory } from '../response-memory.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import type { Query } from './parse.js';
@@ -19,32 +12,12 @@ import type { Writer } from './writes.js';
 const DEFAULT_TIMEOUT_MS = 5_000;
 const HTTP_TIMEOUT_MS_MAX = 60_000;
 
-/** The services that handlers use. They become available when the node has finished recovering its data. */
-export interface HttpDeps {
-  readonly environment: ServerEnvironment;
-  /** The node's key-value service. `kv`, `cluster` and `users` are in-process clients of it. */
-  readonly service: ServedService;
-  readonly kv: KeyValue;
-  readonly cluster: Cluster;
-  readonly users: Users;
-  /** Executes writes that have no Idempotency-Key. */
-  readonly write: Writer;
-  /** Executes writes that have an Idempotency-Key header, each at most once. */
-  readonly idempotentWriter: IdempotentWriter;
-  status(): Promise<ClusterStatus>;
-  /** Returns the metric samples of the last hour. */
-  trend(): readonly TrendPoint[];
-  /** Returns the body of /metrics. */
-  metrics(): string;
-}
-
-/** One HTTP request, with its response and the handler's dependencies. */
+/** One HTTP request and its response. */
 export interface RequestContext {
   readonly request: BackendRequest;
   /** The complete request body, which is empty if the request has none. */
   readonly body: Uint8Array;
   readonly response: BackendResponse;
-  readonly deps: HttpDeps;
   /** The authenticated client, with its permissions and quotas. */
   readonly caller: Caller;
   /** The server-wide memory limit for responses that clients have not yet read. */
@@ -53,8 +26,11 @@ export interface RequestContext {
   readonly signal: AbortSignal;
   /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
-  /** Routes limit how many requests they handle at once. True if more than half of this route's limit is in use. */
-  readonly isBusy: boolean;
+  /**
+   * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the route's limit on concurrent requests
+   * is in use. Requests that wait for an election thus leave the other half to other shards.
+   */
+  rejectIfBusyAndLeaderless(key: Bytes): void;
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */
@@ -66,26 +42,18 @@ export function requestTimeoutMs(query: Query): number {
 }
 
 /**
- * Throws ERAFT_OVERLOADED if `isBusy` is set and the key's shard has no leader. Requests that wait for an election can
- * thus take at most half of the limit on concurrent requests, which leaves the rest to other shards.
- */
-export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key: Bytes): void {
-  if (!isBusy || !deps.service.isShardLeaderless(key)) return;
-  throw new EraftError(
-    'ERAFT_OVERLOADED',
-    'the shard of this key has no leader, and too many requests are already waiting; retry later',
-  );
-}
-
-/**
  * Returns a writer that deduplicates by the request's Idempotency-Key, or the plain writer if that header is absent.
  *
  * @throws ERAFT_BAD_REQUEST if the header is malformed.
  */
-export function selectWriter({ request, deps }: RequestContext): Writer {
-  const key = parseIdempotencyKey(request.header('idempotency-key'));
-  if (key === undefined) return deps.write;
-  return (write, options) => deps.idempotentWriter.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+export type WriterSelector = (request: BackendRequest) => Writer;
+
+export function writerSelector(plainWriter: Writer, idempotentWriter: IdempotentWriter): WriterSelector {
+  return (request) => {
+    const key = parseIdempotencyKey(request.header('idempotency-key'));
+    if (key === undefined) return plainWriter;
+    return (write, options) => idempotentWriter.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+  };
 }
 
 /** The size limit of a request body that holds one value. */

@@ -1,15 +1,9 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
-import type { ScanOptions } from '../../client/key-value.js';
+import type { KeyValue, ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
-import {
-  type RequestContext,
-  rejectIfBusyAndLeaderless,
-  requestTimeoutMs,
-  sendHeadersOnly,
-  writeChunk,
-} from './request-context.js';
+import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [
@@ -34,16 +28,16 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  *
  * @returns The response for the caller to send, or undefined if it has already been streamed.
  */
-export async function scan(context: RequestContext): Promise<HttpResponse | undefined> {
-  const { request, response, deps, signal } = context;
+export async function scan(context: RequestContext, kv: KeyValue): Promise<HttpResponse | undefined> {
+  const { request, response, signal } = context;
   const options = parseScanOptions(new Query(request.query, PARAMETERS));
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
   // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
   // at the range's lower bound is checked. '' is the start of the key space.
-  rejectIfBusyAndLeaderless(context, options.gte ?? options.gt ?? options.prefix ?? '');
+  context.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
   let hasSentHeaders = false;
   try {
-    for await (const page of deps.kv.scan({ ...options, signal }).pages()) {
+    for await (const page of kv.scan({ ...options, signal }).pages()) {
       if (!hasSentHeaders) response.start(200, HEADERS);
       hasSentHeaders = true;
       let lines = '';

@@ -2,7 +2,7 @@
 // them.
 
 import { UINT32_MAX } from '../../base/limits.js';
-import type { Configuration } from '../../client/admin/cluster.js';
+import type { Cluster, Configuration } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
@@ -15,10 +15,10 @@ import { type RequestContext, requestTimeoutMs } from './request-context.js';
  * Returns the `Configuration`, which is the placement of all shards and not a Raft configuration. Its versions are
  * numbered, and the `at` parameter selects an earlier version.
  */
-export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+export async function listShards({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
-  return configurationResponse(await deps.cluster.shards({ at, timeoutMs: requestTimeoutMs(query), signal }));
+  return configurationResponse(await cluster.shards({ at, timeoutMs: requestTimeoutMs(query), signal }));
 }
 
 /**
@@ -34,7 +34,7 @@ export async function listShards({ request, deps, signal }: RequestContext): Pro
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+export async function changeShards({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, [
     'op',
     'id',
@@ -50,7 +50,6 @@ export async function changeShards({ request, deps, signal }: RequestContext): P
   ]);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
-  const { cluster } = deps;
   switch (query.text('op')) {
     case 'split':
       return configurationResponse(await cluster.split(query.required('key'), changeOptions));

@@ -1,4 +1,8 @@
 // /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/snapshot-format.md).
+
+import type { Clock } from '../../base/clock.js';
+import type { KeyValue } from '../../client/key-value.js';
+import type { ServedService } from '../node-interface.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
@@ -15,10 +19,10 @@ export interface SnapshotInfo {
 const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
-export async function createSnapshot({ request, deps }: RequestContext): Promise<HttpResponse> {
+export async function createSnapshot({ request }: RequestContext, service: ServedService): Promise<HttpResponse> {
   new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
   // `compact` creates a snapshot at the applied index, and then discards the log up to that index.
-  const { id, index, term, bytes } = await deps.service.snapshots.compact();
+  const { id, index, term, bytes } = await service.snapshots.compact();
   const info: SnapshotInfo = { id, index, term, bytes };
   return jsonResponse(200, info);
 }
@@ -29,13 +33,16 @@ export async function createSnapshot({ request, deps }: RequestContext): Promise
  *
  * A failure after the headers were sent aborts the connection, so a response that ends normally is a complete backup.
  */
-export async function streamSnapshot(context: RequestContext): Promise<HttpResponse | undefined> {
-  const { request, response, deps, signal } = context;
+export async function streamSnapshot(
+  context: RequestContext,
+  kv: KeyValue,
+  service: ServedService,
+  clock: Clock,
+): Promise<HttpResponse | undefined> {
+  const { request, response, signal } = context;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  const { service } = deps;
-  const { clock } = deps.environment;
   // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
-  await deps.kv.get(PROBE_KEY, { timeoutMs, signal });
+  await kv.get(PROBE_KEY, { timeoutMs, signal });
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
   // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
   // each chunk.

@@ -5,21 +5,21 @@ import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { badRequest, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, rejectIfBusyAndLeaderless, requestTimeoutMs, selectWriter } from './request-context.js';
+import { type RequestContext, requestTimeoutMs, type WriterSelector } from './request-context.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
-export async function transact(context: RequestContext): Promise<HttpResponse> {
+export async function transact(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
   const query = new Query(context.request.query, ['timeout']);
   if (context.request.header('if-match') !== '' || context.request.header('if-none-match') !== '')
     throw badRequest(
       'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
     );
   // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
-  const writer = selectWriter(context);
+  const writer = selectWriter(context.request);
   const write = parseTransaction(context.body);
   // When the server is busy, rejects a request that would have to wait for an election. Only the first operation's
   // shard is checked, even if the transaction spans several shards.
-  for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
+  for (const operation of write.operations.slice(0, 1)) context.rejectIfBusyAndLeaderless(operationKey(operation));
   const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision });

@@ -4,6 +4,8 @@ import type { Users } from '../../client/admin/users.js';
 import { KeyValueClient } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
+import type { ServerEnvironment } from '../environment.js';
+import type { ServedService } from '../node-interface.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs } from './request-context.js';
@@ -24,9 +26,9 @@ export function whoami({ request, caller }: RequestContext): HttpResponse {
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
-export async function listUsers({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+export async function listUsers({ request, signal }: RequestContext, users: Users): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
-  return jsonResponse(200, await deps.users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
+  return jsonResponse(200, await users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
 }
 
 /**
@@ -34,15 +36,19 @@ export async function listUsers({ request, deps, signal }: RequestContext): Prom
  * carry the caller's identity. The key-value service can thus check the caller's permissions again when it makes the
  * change.
  */
-export async function changeUsers(context: RequestContext): Promise<HttpResponse> {
-  const { deps, caller } = context;
+export async function changeUsers(
+  context: RequestContext,
+  service: ServedService,
+  environment: ServerEnvironment,
+): Promise<HttpResponse> {
+  const { caller } = context;
   const transport = new LocalTransport({
     get isStopped() {
-      return deps.service.isStopped;
+      return service.isStopped;
     },
-    handle: (frame, requester) => deps.service.handle(frame, Object.assign(requester, { caller })),
+    handle: (frame, requester) => service.handle(frame, Object.assign(requester, { caller })),
   });
-  await using callerKv = new KeyValueClient({ ...deps.environment, transport });
+  await using callerKv = new KeyValueClient({ ...environment, transport });
   return await applyUserChange(callerKv.users, context);
 }
 

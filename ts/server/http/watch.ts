@@ -2,13 +2,15 @@
 // the position after that batch in each watched shard. A client that reconnects to any node with Last-Event-ID
 // therefore sees no gaps and no duplicates.
 
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { onAbort } from '../../client/abort.js';
-import type { WatchOptions } from '../../client/key-value.js';
+import type { KeyValue, WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { changeToJson } from '../../client/watch/change-json.js';
 import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
+import type { ServedService } from '../node-interface.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
 import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
@@ -27,9 +29,14 @@ const UNKNOWN_SHARDS_MAX = 64;
 const RETRY_FIELD = 'retry: 500\n';
 
 /** Writes the stream directly to the response, and then returns undefined. */
-export async function watch(context: RequestContext): Promise<HttpResponse | undefined> {
-  const { request, response, deps, caller } = context;
-  const options = parseWatchOptions(context);
+export async function watch(
+  context: RequestContext,
+  kv: KeyValue,
+  service: ServedService,
+  clock: Clock,
+): Promise<HttpResponse | undefined> {
+  const { request, response, caller } = context;
+  const options = parseWatchOptions(context, service.shardCount);
   if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
   // `caller` tracks the authenticated user's quota for this request. Count one watch against it until the request ends.
   const rejection = caller.checkWatchLimit(1);
@@ -41,18 +48,17 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
     onAbort(signal, () => watchAbort.abort()),
   );
   let isWaitingForChanges = false;
-  const { clock } = deps.environment;
   const keepAlive = (): void => {
     keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
     if (!isWaitingForChanges) return;
     // A node that knows no leader (id 0) may be partitioned, and one that is not ready may have been removed. End the
     // stream so that the client reconnects, possibly to another node.
-    if (deps.service.leader.id === 0 || deps.service.notReadyReason !== undefined) watchAbort.abort();
+    if (service.leader.id === 0 || service.notReadyReason !== undefined) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   };
   let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
   try {
-    for await (const { changes, cursor } of deps.kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
+    for await (const { changes, cursor } of kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
       const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
       isWaitingForChanges = false;
@@ -61,7 +67,7 @@ export async function watch(context: RequestContext): Promise<HttpResponse | und
       isWaitingForChanges = true;
     }
   } catch (error) {
-    // The watch (`deps.kv.watch`) reports invalid options as a TypeError or RangeError.
+    // The watch (`kv.watch`) reports invalid options as a TypeError or RangeError.
     if (!response.started)
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
     if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
@@ -91,12 +97,12 @@ function problemEvent({ body }: HttpResponse): string {
  * Reads the options from the request. The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for
  * a header), or the query string.
  */
-function parseWatchOptions({ request, body, deps }: RequestContext): WatchOptions {
+function parseWatchOptions({ request, body }: RequestContext, shardCount: number): WatchOptions {
   const query = new Query(request.query, [...RANGE_PARAMETERS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
   // The watch sends one request per shard in the cursor, and retries it indefinitely if the shard does not exist. So
   // reject a cursor that lists far more shards than this node knows.
-  if (cursor !== undefined && countCursorShards(cursor) > deps.service.shardCount + UNKNOWN_SHARDS_MAX)
+  if (cursor !== undefined && countCursorShards(cursor) > shardCount + UNKNOWN_SHARDS_MAX)
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
       'the cursor lists more shards than the shard map of this node contains; retry later, or restart the watch without the cursor',
