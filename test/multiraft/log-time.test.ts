@@ -7,7 +7,7 @@ import { BUILD } from '../../ts/base/version.js';
 import { BufferPool } from '../../ts/multiraft/log/staging.js';
 import { Membership } from '../../ts/multiraft/membership/membership.js';
 import { DEFAULT_NODE_LIMITS } from '../../ts/multiraft/options.js';
-import { type NodeContext, Replica, type ReplicaInit } from '../../ts/multiraft/replica.js';
+import { Replica, type ReplicaInit, type ReplicaOptions } from '../../ts/multiraft/replica.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { GroupRecovery } from '../../ts/storage/index.js';
 
@@ -42,13 +42,12 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     // Every write gets WAL sequence number 1, which `onDurable(1)` below confirms.
     submit: () => 1,
   };
-  // Stubs for only those parts of `NodeContext` that the replica uses here.
-  const context = {
+  // Stubs for only those parts of `ReplicaOptions` that the replica uses here.
+  const options = {
     metaGroupId: 1,
     storage: { log, stateMachine: { appliedIndex: () => 20 } },
-    snapshotFiles: () => ({ latest: () => null }),
-    network: { connected: () => false },
-    levelMaxOf: () => 0,
+    peers: { isConnected: () => false, levelMaxOf: () => 0 },
+    timers: {},
     outbox: { add: () => undefined },
     bufferPool: new BufferPool(),
     logUsage: { groupCount: 0 },
@@ -59,7 +58,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     limits: DEFAULT_NODE_LIMITS,
     times: { heartbeatIntervalMs: 100, electionTimeoutMs: 500 },
     random: () => 0,
-    schedule: () => undefined,
+    scheduler: { schedule: () => undefined },
   };
   const membership = new Membership({
     ...{
@@ -73,7 +72,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
   });
   const init = { groupId: 1, recovery, membership };
-  const replica = new Replica(context as unknown as NodeContext, init as unknown as ReplicaInit);
+  const replica = new Replica(options as unknown as ReplicaOptions, init as unknown as ReplicaInit);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
     replica.raft.tick();
     replica.processReady();

@@ -53,24 +53,28 @@ class Fixture {
       needsSnapshot: () => true,
     };
     const network = { connected: () => true, send: (to: number) => this.events.push(`offered to ${to}`) > 0 };
-    this.snapshots = new SnapshotManager({
-      group: 1,
-      raft: raft as unknown as RaftNode,
-      applier: this.applier,
-      files: this.files,
-      network: network as unknown as Network,
-      clock: this.clock,
-      random: () => 0,
-      logger: SILENT_LOGGER,
-      limits: DEFAULT_NODE_LIMITS,
-      snapshotTraffic: new SnapshotTraffic(/* bytesPerSecondMax */ 1_000, this.clock.now()),
-      requestNetworkFlush: () => undefined,
-      fail: (error) => this.events.push(`fatal ${error.code}`),
-      isDiverged: () => false,
-      confIndex: () => 0,
-      confForSnapshot: (conf) => conf,
-      onInstalled: (info) => this.events.push(`installed ${info.index}`),
-    });
+    this.snapshots = new SnapshotManager(
+      {
+        group: 1,
+        raft: raft as unknown as RaftNode,
+        applier: this.applier,
+        isDiverged: () => false,
+        confIndex: () => 0,
+        confForSnapshot: (conf) => conf,
+        onInstalled: (info) => this.events.push(`installed ${info.index}`),
+      },
+      {
+        files: this.files,
+        network: network as unknown as Network,
+        clock: this.clock,
+        random: () => 0,
+        logger: SILENT_LOGGER,
+        limits: DEFAULT_NODE_LIMITS,
+        snapshotTraffic: new SnapshotTraffic(/* bytesPerSecondMax */ 1_000, this.clock.now()),
+        requestNetworkFlush: () => undefined,
+        fail: (error) => this.events.push(`fatal ${error.code}`),
+      },
+    );
   }
 
   /** Commits the entries up to `to`, and asks the Applier to apply them immediately. */

@@ -2,12 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { EntrySizes } from '../../ts/raft/entry-sizes.js';
-import { Inflights } from '../../ts/raft/inflights.js';
-import { Progress } from '../../ts/raft/progress.js';
+import { Inflights, Progress } from '../../ts/raft/progress.js';
 import { Majority } from '../../ts/raft/quorum.js';
-import { RaftLog } from '../../ts/raft/raft-log.js';
-import { TermRuns } from '../../ts/raft/term-runs.js';
+import { EntrySizes, RaftLog, TermRuns } from '../../ts/raft/raft-log.js';
 import { fc } from '../support/fast-check.js';
 import { confWithVoters } from './harness.js';
 

@@ -150,7 +150,7 @@ export class SimulatedNode extends SimulatedDisk {
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
   get multiRaft(): MultiRaft | null {
-    return this.peerEvents?.multiRaft ?? null;
+    return (this.peerEvents?.eventLoop ?? null) as MultiRaft | null;
   }
 
   /**

@@ -2,7 +2,8 @@ import type { Clock } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import type { Health } from '../raft/messages.js';
-import type { Replica } from './replica.js';
+import type { RaftNode } from '../raft/raft-node.js';
+import type { PendingWrites } from './log/writer.js';
 
 /**
  * How long a replica stays `degraded` after its disk was full or stalled. A degraded replica waits longer before it
@@ -11,9 +12,13 @@ import type { Replica } from './replica.js';
 const DEGRADED_MS = 600_000;
 
 export interface DiskHealthOptions {
+  readonly groupId: number;
+  readonly raft: RaftNode;
+  readonly pendingWrites: PendingWrites;
   readonly clock: Clock;
   readonly diskHealthLog: DiskHealthLog;
-  readonly times: { readonly electionTimeoutMs: number };
+  /** The election timeout. */
+  readonly stallMs: number;
 }
 
 const WARNINGS: Readonly<Record<'full' | 'stalled' | 'descriptors', string>> = {
@@ -62,13 +67,11 @@ export class DiskHealthLog {
 
 /** Reports disk health to a replica's Raft core, so that a leader with a bad disk does not block its group. */
 export class DiskHealthMonitor {
-  readonly #replica: Replica;
   readonly #options: DiskHealthOptions;
   #health: Health = 'healthy';
   #lastUnhealthyAt = Number.NEGATIVE_INFINITY;
 
-  constructor(replica: Replica, options: DiskHealthOptions) {
-    this.#replica = replica;
+  constructor(options: DiskHealthOptions) {
     this.#options = options;
   }
 
@@ -91,12 +94,11 @@ export class DiskHealthMonitor {
     const health = this.#currentHealth(now, diskFull);
     if (isUnhealthy(health)) this.#lastUnhealthyAt = now;
     if (health === this.#health) return;
-    const { diskHealthLog } = this.#options;
-    const { groupId, pendingWrites } = this.#replica;
+    const { groupId, raft, pendingWrites, diskHealthLog } = this.#options;
     if (isUnhealthy(health)) diskHealthLog.onUnhealthy(groupId, health, Math.round(pendingWrites.pendingMs(now)));
     else diskHealthLog.onHealthy(groupId);
     this.#health = health;
-    this.#replica.raft.setHealth(health);
+    raft.setHealth(health);
   }
 
   /**
@@ -107,8 +109,8 @@ export class DiskHealthMonitor {
    * and linearizable reads wait until it is, so the replica cannot serve them either.
    */
   #currentHealth(now: number, diskFull: boolean): Health {
-    const { raft } = this.#replica;
-    const writeOverdue = this.#replica.pendingWrites.pendingMs(now) > this.#options.times.electionTimeoutMs;
+    const { raft, pendingWrites, stallMs } = this.#options;
+    const writeOverdue = pendingWrites.pendingMs(now) > stallMs;
     if (writeOverdue && (!diskFull || raft.durableIndex < raft.commit)) return 'stalled';
     if (diskFull) return 'full';
     return now - this.#lastUnhealthyAt < DEGRADED_MS ? 'degraded' : 'healthy';

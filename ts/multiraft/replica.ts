@@ -1,6 +1,7 @@
+import type { Clock, Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
-import type { Labels } from '../base/labels.js';
+import type { Logger } from '../base/logger.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -12,61 +13,77 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import type { StorageProgress } from '../storage/index.js';
-import { type GroupRecovery, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
-import type { MultiRaftOptions } from './dependencies.js';
-import { DiskHealthMonitor, isUnhealthy } from './disk-health.js';
+import {
+  type GroupRecovery,
+  RECORD_HEADER_BYTES,
+  RECORD_KINDS,
+  type Storage,
+  type StorageProgress,
+} from '../storage/index.js';
+import type { CoalescingTimer } from './coalescing-timer.js';
+import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import { Applier } from './log/applier.js';
 import { LogCompactor } from './log/compaction.js';
 import { InboundAppends } from './log/inbound.js';
 import { LeaderEntries, NOOP_ENTRY_BYTES } from './log/leader-entries.js';
 import { LogTail } from './log/log-tail.js';
-import { PendingWrites } from './log/pending-writes.js';
 import { Proposals } from './log/proposals.js';
-import type { BufferPool } from './log/staging.js';
-import { recordBytes } from './log/staging.js';
-import { LogWriter } from './log/writer.js';
+import type { LogUsage } from './log/retention.js';
+import { type BufferPool, recordBytes } from './log/staging.js';
+import { LogWriter, PendingWrites } from './log/writer.js';
 import { MembershipChanges } from './membership/changes.js';
-import { ConfEntries } from './membership/conf-entries.js';
+import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
 import type { KnownMembers } from './membership/recovery-quorum.js';
-import { TICKS_PER_HEARTBEAT } from './options.js';
+import { type NodeLimits, type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
+import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
-import { initialRaftState, raiseCommitToSnapshot } from './raft-recovery.js';
+import { initialRaftState } from './raft-recovery.js';
 import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-handle.js';
-import type { RequestTags } from './request-tags.js';
 import { SplitTracker } from './shards/splits.js';
-import type { SharedResources } from './shared-resources.js';
-import type { SnapshotFiles, SnapshotInfo } from './snapshot/files.js';
-import { SnapshotManager } from './snapshot/manager.js';
+import type { SnapshotInfo } from './snapshot/files.js';
+import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
 
-/** The node-wide dependencies that each replica receives. */
-export interface NodeContext extends MultiRaftOptions, SharedResources {
-  /** Routes the storage engine's asynchronous responses to their callbacks. */
-  readonly tags: RequestTags;
+/** Decides in which turn a replica runs. `Scheduler` implements and documents it. */
+export interface ReplicaScheduler {
+  schedule(replica: Replica): void;
+  enqueue(replica: Replica): void;
+  scheduleQuietly(replica: Replica): void;
+  joinGroupCommit(replica: Replica): void;
+  readonly isGroupCommitInFlight: boolean;
+}
+
+/** Each timer runs the callbacks of all replicas together, so that they share disk writes and network messages. */
+export interface ReplicaTimers {
+  /** Triggers the deferred write of committed entries to RocksDB. */
+  readonly apply: CoalescingTimer;
+  /** Sends the commit index to followers if no append has carried it. */
+  readonly commitNotice: CoalescingTimer;
+  /** Sends entries to the followers that were not needed for a quorum. */
+  readonly deferredFollower: CoalescingTimer;
+}
+
+export interface ReplicaOptions {
+  readonly metaGroupId: number;
+  readonly storage: Storage;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly limits: NodeLimits;
+  readonly times: RaftTimeouts;
+  readonly scheduler: ReplicaScheduler;
+  readonly timers: ReplicaTimers;
   readonly outbox: Outbox;
-  readonly bufferPool: BufferPool;
+  readonly peers: PeerView;
   readonly wallClocks: WallClocks;
-  /**
-   * Returns the highest feature level (version of replicated behaviour) that a peer supports, or zero if the peer is
-   * disconnected.
-   */
-  readonly levelMaxOf: (node: number) => number;
-  /** Returns the labels, such as the zone, with which a node was configured. */
-  readonly labelsOf: (node: number) => Labels;
-  /** Adds the replica to the next turn, and requests that turn. */
-  readonly schedule: (replica: Replica) => void;
-  /** Adds the replica to the current or next turn, for callers that know that a turn will run anyway. */
-  readonly enqueue: (replica: Replica) => void;
-  /** Like `schedule`, but a quiescent replica stays quiescent. */
-  readonly scheduleQuietly: (replica: Replica) => void;
-  /** Requests that queued messages be sent to peers. Must be called after a message was queued outside a turn. */
-  readonly requestNetworkFlush: () => void;
-  /** Stops the node after a fatal error. */
-  readonly fail: (error: unknown) => void;
+  readonly bufferPool: BufferPool;
+  readonly laggingFollowers: LaggingFollowers;
+  readonly logUsage: LogUsage;
+  readonly diskHealthLog: DiskHealthLog;
+  readonly createSnapshotManager: (target: SnapshotTarget) => SnapshotManager;
 }
 
 /** The initial state of a replica, and the hooks that persist its membership. */
@@ -128,7 +145,8 @@ export class Replica implements ReplicaHandle, AppendSource {
    * leader sends entries to all followers at once, rather than to a quorum first.
    */
   appliedObserver: ((applied: number) => void) | null = null;
-  readonly #context: NodeContext;
+  readonly #nodeId: number;
+  readonly #options: ReplicaOptions;
   readonly #membership: GroupMembers;
   readonly #createSnapshotManager: () => SnapshotManager;
   /** Created on first use, because most replicas never handle a snapshot. */
@@ -157,27 +175,19 @@ export class Replica implements ReplicaHandle, AppendSource {
   #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
   #lastRoleState = { role: '', term: 0, leader: 0 };
 
-  constructor(context: NodeContext, init: ReplicaInit) {
-    const { groupId, membership, onConfCommitted } = init;
-    const { storage, network, limits, clock, bufferPool } = context;
+  constructor(options: ReplicaOptions, init: ReplicaInit) {
+    const { groupId, recovery, membership, onConfCommitted } = init;
+    const { storage, limits, times, clock, logger, bufferPool, scheduler, timers, peers, logUsage, diskHealthLog } =
+      options;
+    const { changes, splits, pendingWrites } = this;
     this.groupId = groupId;
-    this.#context = context;
+    this.#nodeId = nodeOf(membership.id);
+    this.#options = options;
     this.#membership = membership;
-    const files = context.snapshotFiles(groupId, context.tags);
-    // Everything in the latest snapshot is committed, even if the commit index on disk is lower.
-    const recovery = raiseCommitToSnapshot(init.recovery, files.latest());
-    const confOptions = {
-      membership,
-      onConfCommitted,
-      changes: this.changes,
-      isConnected: (member: ReplicaId) => network.connected(nodeOf(member)),
-      levelMaxOf: (member: ReplicaId) => context.levelMaxOf(nodeOf(member)),
-      labelsOf: (member: ReplicaId) => context.labelsOf(nodeOf(member)),
-    };
-    this.#confEntries = new ConfEntries(confOptions, recovery, (member) => this.raft.isCaughtUp(member));
+    this.#confEntries = new ConfEntries({ membership, changes, peers, onConfCommitted }, recovery.confRecords);
     this.proposals = new Proposals(bufferPool);
-    const tickMs = context.times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    this.#commitPiggyback = new CommitPiggyback(context.commitNoticeTimer, tickMs, () => context.scheduleQuietly(this));
+    const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
+    this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
     this.raft = new RaftNode(
       this.#raftConfig(tickMs),
       initialRaftState(recovery, this.#confEntries.initialConfs(recovery.lastIndex)),
@@ -188,10 +198,17 @@ export class Replica implements ReplicaHandle, AppendSource {
       recovery.appliedIndex,
       limits,
       () => this.schedule(),
-      context.applyTimer,
+      timers.apply,
     );
+    const { raft, applier, proposals } = this;
     this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
-    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership, context.wallClocks);
+    this.#leaderEntries = new LeaderEntries(
+      { groupId, raft, applier, proposals, splits },
+      this.#logTail,
+      this.#confEntries,
+      membership,
+      options.wallClocks,
+    );
     this.#writer = new LogWriter(groupId, storage.log, this.#logTail, this.#confEntries, this.splits);
     this.#inboundAppends = new InboundAppends(
       storage.log,
@@ -199,15 +216,19 @@ export class Replica implements ReplicaHandle, AppendSource {
       toBuildInfo(membership.build),
       bufferPool,
     );
-    this.#createSnapshotManager = this.#snapshotManagerFactory(files, init);
-    this.#compactor = new LogCompactor(this, context, () => this.#snapshots ?? NO_SNAPSHOT_RETENTION);
+    this.#createSnapshotManager = this.#snapshotManagerFactory(init);
+    this.#compactor = new LogCompactor(
+      { nodeId: this.#nodeId, groupId, raft, applier, storage, logger, limits, logUsage },
+      () => this.#snapshots ?? NO_SNAPSHOT_RETENTION,
+    );
     this.#initialCounts = { committed: this.raft.commit, applied: recovery.appliedIndex };
-    this.#diskHealth = new DiskHealthMonitor(this, context);
+    const stallMs = times.electionTimeoutMs;
+    this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
     this.#termGuard = new TermGuard(clock, () => this.raft.term);
   }
 
   #raftConfig(tickMs: number): RaftConfig {
-    const { limits, times, random, metaGroupId, laggingFollowers } = this.#context;
+    const { limits, times, random, metaGroupId, laggingFollowers } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
       id: this.#membership.id,
@@ -305,7 +326,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   status(): ReplicaStatus {
     const { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm } = this.raft;
-    const pendingWriteMs = this.pendingWrites.pendingMs(this.#context.clock.now());
+    const pendingWriteMs = this.pendingWrites.pendingMs(this.#options.clock.now());
     return { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm, pendingWriteMs };
   }
 
@@ -331,7 +352,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   divergedError(): EraftError {
     const { groupId: shard } = this;
-    const { nodeId: node } = this.#context;
+    const node = this.#nodeId;
     return new EraftError(
       'ERAFT_UNAVAILABLE',
       `the data of shard ${shard} on node ${node} differs from that of the other replicas, and is not served. Rebuild it: eraft shard rebuild ${shard} ${node}`,
@@ -410,12 +431,12 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (!isEstablishedLeader || !this.isSettled || raft.transferee !== 0 || !splits.isComplete(applier.applied))
       return false;
     if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true || this.isDiverged) return false;
-    const { network } = this.#context;
+    const { peers } = this.#options;
     const { id: ownReplicaId, conf, lastIndex } = raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
       member !== ownReplicaId &&
       (!raft.hasAcknowledged(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
-      network.connected(nodeOf(member));
+      peers.isConnected(member);
     return !conf.allVoters.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
   }
 
@@ -434,9 +455,9 @@ export class Replica implements ReplicaHandle, AppendSource {
     const previous = this.#lastRoleState;
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
-      const { logger, nodeId: node } = this.#context;
-      const groupField = this.groupId === this.#context.metaGroupId ? {} : { group: this.groupId };
-      logger.info('role', { node, ...groupField, role, term, leader: nodeOf(leader) });
+      const { logger } = this.#options;
+      const groupField = this.groupId === this.#options.metaGroupId ? {} : { group: this.groupId };
+      logger.info('role', { node: this.#nodeId, ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };
     return true;
@@ -445,14 +466,14 @@ export class Replica implements ReplicaHandle, AppendSource {
   // ---- Requests from the service
 
   schedule(): void {
-    this.#context.schedule(this);
+    this.#options.scheduler.schedule(this);
   }
 
   proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
     this.proposals.add(bytes, start, end, commandCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
-    if (this.shouldDelayProposals) this.#context.enqueue(this);
-    else this.#context.schedule(this);
+    if (this.shouldDelayProposals) this.#options.scheduler.enqueue(this);
+    else this.#options.scheduler.schedule(this);
   }
 
   abandonBatches(): number {
@@ -481,7 +502,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   applyNow(): void {
     this.applier.requestApply();
-    this.#context.enqueue(this);
+    this.#options.scheduler.enqueue(this);
   }
 
   transferLeadership(transferee?: ReplicaId): boolean {
@@ -521,6 +542,14 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   // ---- Input from peers, storage and the ticker
 
+  /**
+   * Passes a message that `receive` has returned to the Raft core. A snapshot's file is transferred separately, and the
+   * snapshot message is withheld until the file is complete.
+   */
+  step(message: Message): void {
+    if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.raft.step(message);
+  }
+
   /** Returns an error message if no correct replica can have reached `term`, or null if the term is plausible. */
   checkTerm(term: number): string | null {
     if (this.#termGuard.isPlausible(term)) return null;
@@ -546,7 +575,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
     // A clock is read as soon as the node connects, so a vote is dropped only if that reading was lost.
-    if (message.type === 'voteReply' && message.granted && !this.#context.wallClocks.knows(nodeOf(message.from)))
+    if (message.type === 'voteReply' && message.granted && !this.#options.wallClocks.knows(nodeOf(message.from)))
       return null;
     return message;
   }
@@ -594,7 +623,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   onDurable(walSeq: number): void {
     this.pendingWrites.confirm(walSeq, ({ persist, messages }) => {
       if (persist !== null) this.raft.onDurable(persist);
-      this.#context.outbox.add(this, messages);
+      this.#options.outbox.add(this, messages);
     });
   }
 
@@ -620,7 +649,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (!this.proposals.isEmpty) {
       this.#leaderEntries.renewUnixTime();
       // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
-      this.#context.groupCommit.add(this);
+      this.#options.scheduler.joinGroupCommit(this);
     }
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
@@ -637,7 +666,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#leaderEntries.proposeConf();
   }
 
-  // SAFETY: commands are delayed while earlier entries are being written (see `GroupCommit`). An entry proposed at once
+  // SAFETY: commands are delayed while earlier entries are being written (group commit). An entry proposed at once
   // would only queue at each disk, whereas the accumulated commands share one entry, one message and one write.
   // Claim:   commands wait only until the earlier entry is durable here or on a quorum, whichever is first. They wait
   //          at most one tick for entries of other groups.
@@ -654,7 +683,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (this.#pauseCount > 0) return true;
     if (this.applier.isBehind) return true; // the state machine lags; a turn follows when it advances
     return (
-      (this.#context.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
+      (this.#options.scheduler.isGroupCommitInFlight || this.hasEntryInFlight) &&
+      this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
     );
   }
 
@@ -671,7 +701,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   processReady(): void {
-    this.#context.outbox.add(this, this.#commitPiggyback.takeDue());
+    this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
     while (this.raft.hasReady()) {
       const ready = this.raft.ready();
@@ -679,7 +709,10 @@ export class Replica implements ReplicaHandle, AppendSource {
       if (!this.#handleReady(ready)) return;
     }
     if (this.raft.hasDeferred)
-      this.#context.deferredFollowerTimer.schedule(this.#sendToDeferredFollowers, this.#context.limits.followerDelayMs);
+      this.#options.timers.deferredFollower.schedule(
+        this.#sendToDeferredFollowers,
+        this.#options.limits.followerDelayMs,
+      );
   }
 
   /**
@@ -692,7 +725,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       return false;
     }
     this.#blockedReady = null;
-    const { outbox, clock } = this.#context;
+    const { outbox, clock } = this.#options;
     // Heartbeats that carry only a new commit index are held back briefly, in case an append can carry it instead.
     outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
     const messages = ready.sendWhenDurable;
@@ -717,7 +750,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#commitPiggyback.flushSoon();
     }
     // Make the configurations that have now committed current.
-    this.#confEntries.adoptUpTo(ready.applyUpTo);
+    this.#confEntries.adoptUpTo(ready.applyUpTo, this.raft);
     for (const read of ready.reads) this.#listener?.onReadIndex(read.context, read.index);
     for (const context of ready.readsLost) this.#listener?.onReadAborted(context);
     for (const follower of ready.needSnapshot) this.snapshots.sender.enqueue(follower);
@@ -752,11 +785,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (isDiverged && raft.role === 'leader' && raft.transferee === 0) raft.transferLeadership();
     if (isDiverged === this.#wasDiverged) return;
     this.#wasDiverged = isDiverged;
-    const { logger, nodeId: node } = this.#context;
+    const { logger } = this.#options;
     if (isDiverged) {
-      logger.error(this.divergedError().message, { node, group: this.groupId });
+      logger.error(this.divergedError().message, { node: this.#nodeId, group: this.groupId });
       this.#listener?.onDiverged();
-    } else logger.info('the replica agrees with a quorum again', { node, group: this.groupId });
+    } else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
   }
 
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
@@ -793,17 +826,12 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   /** Copies the two hooks out of `init`, so that the returned function does not keep the recovered log in memory. */
-  #snapshotManagerFactory(
-    files: SnapshotFiles,
-    { confForSnapshot, onSnapshotConfSaved }: ReplicaInit,
-  ): () => SnapshotManager {
+  #snapshotManagerFactory({ confForSnapshot, onSnapshotConfSaved }: ReplicaInit): () => SnapshotManager {
     return () =>
-      new SnapshotManager({
-        ...this.#context,
+      this.#options.createSnapshotManager({
         group: this.groupId,
         raft: this.raft,
         applier: this.applier,
-        files,
         confIndex: () => this.confIndex,
         isDiverged: () => this.isDiverged,
         confForSnapshot,
@@ -829,7 +857,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
   get statusNote(): string {
     const statusNote = this.#snapshots?.receiver.statusNote ?? '';
-    return statusNote === '' || this.groupId === this.#context.metaGroupId
+    return statusNote === '' || this.groupId === this.#options.metaGroupId
       ? statusNote
       : `shard ${this.groupId}: ${statusNote}`;
   }

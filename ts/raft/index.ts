@@ -9,18 +9,17 @@
 // without a full path are in test/raft.
 //
 // - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
-// - ready.ts, ready-builder.ts, outbox.ts: the output, and how it is collected.
+// - ready.ts, ready-builder.ts: the output, and how it is collected.
 // - hard-state.ts: the term and vote, and their durability.
 // - raft-log.ts: the log, as the index, term and size of each entry.
 // - candidate.ts, election.ts: the election timer and vote counting.
-// - leader.ts, replication.ts: commit, reads and messages to followers.
+// - leader.ts: commit, reads and messages to followers.
 // - progress.ts, progress-tracker.ts: the leader's view of each follower.
 // - catch-up-limiter.ts, thrifty.ts: delaying messages to followers that the quorum does not need.
-// - follower.ts, follower-term.ts, snapshot-install.ts: handling the leader's messages.
+// - follower.ts, follower-term.ts, snapshot-install.ts: validating and handling the leader's messages.
 // - read-only.ts: ReadIndex rounds.
 // - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.
 // - configuration.ts, configuration-history.ts, conf-change.ts: membership and joint consensus.
-// - validate.ts: detection of messages that violate the protocol.
 
 export type { ConfChangeRejection } from './conf-change.js';
 export type { InitialState, RaftConfig } from './config.js';

@@ -1,7 +1,6 @@
 import type { RaftConfig } from './config.js';
-import { Inflights } from './inflights.js';
 import type { Health, ReplicaId } from './messages.js';
-import { leaderProgressStatus, Progress, type ProgressStatus } from './progress.js';
+import { Inflights, leaderProgressStatus, Progress, type ProgressStatus } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
 const EMPTY: readonly never[] = Object.freeze([]);

@@ -1,9 +1,7 @@
 import type { InitialState } from './config.js';
 import { ConfigurationHistory } from './configuration-history.js';
-import { EntrySizes } from './entry-sizes.js';
 import { invariant } from './invariant.js';
 import type { ConfState, Entry } from './messages.js';
-import { TermRuns } from './term-runs.js';
 
 const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
 
@@ -300,5 +298,182 @@ export class RaftLog {
     this.#emitted = Math.min(this.#emitted, index);
     this.#durable = Math.min(this.#durable, index);
     this.#epoch += 1;
+  }
+}
+
+/**
+ * The terms of all log entries, run-length encoded. Terms never decrease along a log, so a few runs describe millions
+ * of entries. The first run starts at the compacted index, whose term is still known.
+ */
+export class TermRuns {
+  readonly #firstIndexes: number[];
+  readonly #terms: number[];
+
+  constructor(index: number, term: number) {
+    this.#firstIndexes = [index];
+    this.#terms = [term];
+  }
+
+  get lastTerm(): number {
+    return this.#terms[this.#terms.length - 1] as number;
+  }
+
+  /** Records the term of the next entry of the log. */
+  append(index: number, term: number): void {
+    const lastTerm = this.lastTerm;
+    invariant(term >= lastTerm, 'entry terms must not decrease: index, term, last term', index, term, lastTerm);
+    if (term === lastTerm) return;
+    this.#firstIndexes.push(index);
+    this.#terms.push(term);
+  }
+
+  /** Drops the terms after `index`, which must not be below the compacted index. */
+  truncateAfter(index: number): void {
+    while ((this.#firstIndexes[this.#firstIndexes.length - 1] as number) > index) {
+      this.#firstIndexes.pop();
+      this.#terms.pop();
+    }
+    invariant(this.#firstIndexes.length > 0, 'the log must not be truncated below its compacted index: index', index);
+  }
+
+  /** Drops the terms before `index`. */
+  compactTo(index: number): void {
+    const run = this.#runOf(index);
+    this.#firstIndexes.splice(0, run);
+    this.#terms.splice(0, run);
+    this.#firstIndexes[0] = index;
+  }
+
+  /** Returns the term at `index`, which must be in the log or be the compacted index. */
+  at(index: number): number {
+    return this.#terms[this.#runOf(index)] as number;
+  }
+
+  /**
+   * Returns the highest index <= `index` whose term is <= `term`, or the compacted index minus one if there is none.
+   */
+  findConflictByTerm(index: number, term: number): number {
+    let end = index;
+    for (let run = this.#runOf(index); run >= 0; run--) {
+      if ((this.#terms[run] as number) <= term) return end;
+      end = (this.#firstIndexes[run] as number) - 1;
+    }
+    return end;
+  }
+
+  #runOf(index: number): number {
+    let high = this.#firstIndexes.length - 1;
+    if (index >= (this.#firstIndexes[high] as number)) return high;
+    let low = 0;
+    while (low < high) {
+      const middle = (low + high + 1) >>> 1;
+      if ((this.#firstIndexes[middle] as number) <= index) low = middle;
+      else high = middle - 1;
+    }
+    invariant(index >= (this.#firstIndexes[0] as number), 'index >= compacted index', index, this.#firstIndexes[0]);
+    return low;
+  }
+}
+
+/** The minimum ring size, which suffices for an idle group. V8 stores larger typed arrays outside the heap. */
+const SLOTS_MIN = 8;
+
+/**
+ * The encoded sizes of the entries in the log, stored as prefix sums in a ring buffer, so that the size of any range is
+ * a single subtraction.
+ *
+ * Invariant: for each i in [compacted, last], slot (i % length) holds the total bytes of all entries up to i.
+ */
+export class EntrySizes {
+  #totals = new Float64Array(SLOTS_MIN);
+  #compacted: number;
+  #last: number;
+
+  constructor(compacted: number) {
+    this.#compacted = compacted;
+    this.#last = compacted;
+  }
+
+  /** Appends the size of the next entry. */
+  push(bytes: number): void {
+    invariant(
+      Number.isSafeInteger(bytes) && bytes > 0,
+      'an entry size must be a positive integer: index, bytes',
+      this.#last + 1,
+      bytes,
+    );
+    const total = this.#totalAt(this.#last) + bytes;
+    // The ring needs a slot for each entry, one for the compacted index, and one for the new entry.
+    if (this.#last - this.#compacted + 2 > this.#totals.length) this.#resize(this.#totals.length * 2);
+    this.#last += 1;
+    this.#totals[this.#last % this.#totals.length] = total;
+  }
+
+  truncateAfter(index: number): void {
+    this.#last = index;
+  }
+
+  compactTo(index: number): void {
+    this.#compacted = index;
+    const used = this.#last - index + 1;
+    // Shrink a ring that is at most 1/8 full, such as one that grew while a follower was unreachable. A quarter of the
+    // size leaves it at most half full, which avoids repeated resizing.
+    if (this.#totals.length > SLOTS_MIN && used * 8 <= this.#totals.length) this.#resize(this.#totals.length / 4);
+  }
+
+  bytesOf(index: number): number {
+    return this.between(index - 1, index);
+  }
+
+  /** Returns the total size of the entries in (from, to]. */
+  between(from: number, to: number): number {
+    return this.#totalAt(to) - this.#totalAt(from);
+  }
+
+  /**
+   * Returns the highest index <= `to` such that the entries in (from, index] fit in `bytesMax`. The range always
+   * includes at least one entry, even if that entry is larger.
+   */
+  lastIndexWithin(from: number, to: number, bytesMax: number): number {
+    const limit = this.#totalAt(from) + bytesMax;
+    if (this.#totalAt(to) <= limit) return to;
+    let low = from + 1;
+    let high = to;
+    while (low < high) {
+      const middle = Math.ceil((low + high) / 2);
+      if (this.#totalAt(middle) <= limit) low = middle;
+      else high = middle - 1;
+    }
+    return low;
+  }
+
+  /** Returns the lowest index such that the entries after it total at most `bytesMax`. */
+  suffixStart(bytesMax: number): number {
+    const minTotal = this.#totalAt(this.#last) - bytesMax;
+    let low = this.#compacted;
+    let high = this.#last;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      if (this.#totalAt(middle) >= minTotal) high = middle;
+      else low = middle + 1;
+    }
+    return low;
+  }
+
+  #totalAt(index: number): number {
+    invariant(
+      index >= this.#compacted && index <= this.#last,
+      'the index must be in the log: index, compacted, last',
+      index,
+      this.#compacted,
+      this.#last,
+    );
+    return this.#totals[index % this.#totals.length] as number;
+  }
+
+  #resize(length: number): void {
+    const totals = new Float64Array(Math.max(length, SLOTS_MIN));
+    for (let i = this.#compacted; i <= this.#last; i++) totals[i % totals.length] = this.#totalAt(i);
+    this.#totals = totals;
   }
 }

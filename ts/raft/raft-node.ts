@@ -8,12 +8,11 @@ import { HardStateTracker } from './hard-state.js';
 import { invariant, unreachable } from './invariant.js';
 import { EMPTY, LeaderState } from './leader.js';
 import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
-import { Outbox } from './outbox.js';
 import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
 import { ReadIndexQueue } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
-import { ReadyBuilder } from './ready-builder.js';
+import { Outbox, ReadyBuilder } from './ready-builder.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`: the protocol without I/O, clock or randomness.

@@ -4,8 +4,10 @@
 // It is modelled on the test harness of the MIT 6.824 labs. `propose` corresponds to their `Start(command)`: it writes
 // on one specific node, without forwarding or retries. `commitOne` corresponds to their function `one()`. A crash is
 // harsher than in the labs: it is a power failure, so unsynced writes are lost or torn.
+
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
+import type { MultiRaft } from '../../../ts/multiraft/multi-raft.js';
 import type { PeerEvents } from '../../../ts/multiraft/peers/events.js';
 import { decodeControlMessages } from '../../../ts/proto/control-messages.js';
 import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
@@ -137,7 +139,7 @@ export class RaftHarness implements AsyncDisposable {
   raft(id: number): RaftNode {
     const peerEvents = this.#endpoints.get(id)?.handler;
     assert.ok(this.isUp(id) && peerEvents, `node ${id} is not running`);
-    return (peerEvents as PeerEvents).multiRaft.metaReplica.raft;
+    return ((peerEvents as PeerEvents).eventLoop as MultiRaft).metaReplica.raft;
   }
 
   disconnect(...ids: readonly number[]): void {

@@ -5,7 +5,10 @@
 // - procedure.ts: the leader's steps of a check, and of rebuilding a replica
 // - verdict.ts: what the members' digests prove
 // - local-tasks.ts: a member's digests, and their throttle
+
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import {
   type ConsistencyReply,
@@ -15,8 +18,12 @@ import {
 } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
+import type { SnapshotStore } from '../../storage/index.js';
+import type { Network } from '../../transport/network.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
-import type { NodeContext, Replica } from '../replica.js';
+import type { Replica } from '../replica.js';
+import type { RequestTags } from '../request-tags.js';
+import type { Scheduler } from '../scheduler.js';
 import { LocalTasks } from './local-tasks.js';
 import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
@@ -34,12 +41,21 @@ const START_INTERVAL_MS = 1_000;
 /** An operator's request is cancelled if its client has not polled for this long. */
 const ABANDONED_MS = 30_000;
 
-export interface ConsistencyCheckerOptions extends NodeContext {
+export interface ConsistencyCheckerOptions {
+  readonly nodeId: number;
+  readonly metaGroupId: number;
+  readonly checkIntervalMs: number;
+  readonly snapshots: SnapshotStore;
+  readonly tags: RequestTags;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly unixMs: () => number;
+  readonly logger: Logger;
   readonly controlMessages: ControlMessageSender;
   readonly shardMap: ShardMapCache;
-  readonly find: (group: number) => Replica | undefined;
-  readonly replicas: () => readonly Replica[];
-  readonly requestTurn: () => void;
+  readonly scheduler: Scheduler;
+  /** Stops the node after a fatal error. */
+  readonly fail: (error: unknown) => void;
 }
 
 /** A procedure on a group that this node leads. */
@@ -67,15 +83,17 @@ export class ConsistencyChecker {
 
   constructor(options: ConsistencyCheckerOptions) {
     this.#options = options;
-    const { nodeId, network, storage, clock } = options;
+    const { nodeId, network, snapshots, tags, clock, unixMs, logger, scheduler, fail } = options;
     const send = (node: number, message: ReplicaTaskRequest | ReplicaTaskReport): void => {
       if (node === nodeId) this.onControlMessage(node, message);
       else options.controlMessages.send(node, message);
-      options.requestTurn();
+      scheduler.requestTurn();
     };
-    this.#localTasks = new LocalTasks({ ...options, snapshots: storage.snapshots, sendReport: send });
+    this.#localTasks = new LocalTasks({ snapshots, tags, clock, scheduler, fail, sendReport: send });
     this.#procedureOptions = {
-      ...options,
+      clock,
+      logger,
+      unixMs,
       isConnected: (node) => node === nodeId || network.connected(node),
       sendRequest: send,
       nextTaskId: () => ++this.#lastTaskId,
@@ -85,7 +103,7 @@ export class ConsistencyChecker {
 
   /** Summarizes the verdicts of all groups. Their leaders broadcast them to every node, in the shard descriptors. */
   get status(): ConsistencyStatus {
-    const { shardMap, metaGroupId, limits, unixMs } = this.#options;
+    const { shardMap, metaGroupId, checkIntervalMs, unixMs } = this.#options;
     const groups = new Set([metaGroupId, ...shardMap.shards.map(({ group }) => group)]);
     const verdicts = [...groups].map((shard) => ({ shard, ...(shardMap.find(shard)?.verdict ?? NO_VERDICT) }));
     const oldest = verdicts.reduce((min, { checkedAtMs }) => Math.min(min, checkedAtMs), Number.POSITIVE_INFINITY);
@@ -93,7 +111,7 @@ export class ConsistencyChecker {
     return {
       checkedAtMs: isChecked ? oldest : null,
       ageMs: isChecked ? Math.max(0, Math.round(unixMs() - oldest)) : null,
-      intervalMs: limits.checkIntervalMs,
+      intervalMs: checkIntervalMs,
       mismatches: verdicts
         .filter(({ diverged, isDisputed }) => diverged.length > 0 || isDisputed)
         .map(({ shard, diverged, isDisputed }) => ({ shard, diverged, isDisputed })),
@@ -144,12 +162,12 @@ export class ConsistencyChecker {
    * recently comes first, so that groups whose checks stay incomplete cannot starve the others.
    */
   #startDueCheck(now: number): void {
-    const { limits, replicas, unixMs } = this.#options;
+    const { checkIntervalMs, scheduler, unixMs } = this.#options;
     this.#nextStartAt = now + this.#limitDelay(START_INTERVAL_MS);
-    if (limits.checkIntervalMs === 0) return;
+    if (checkIntervalMs === 0) return;
     if ([...this.#operations.values()].some(({ requestId }) => requestId === undefined)) return;
     const nowUnixMs = unixMs();
-    const [next] = replicas()
+    const [next] = [...scheduler.all]
       .filter((replica) => replica.isEstablishedLeader && !replica.isDiverged && !this.#operations.has(replica.groupId))
       .filter(({ raft }) => raft.blockingFullDisks.length === 0) // otherwise the verdict could not commit
       .map((replica) => ({
@@ -157,7 +175,7 @@ export class ConsistencyChecker {
         ageMs: checkAgeMs(replica.conf.verdict, nowUnixMs),
         retryAt: this.#retryAt.get(replica) ?? 0,
       }))
-      .filter(({ ageMs, retryAt }) => ageMs > DUE_FRACTION * limits.checkIntervalMs && now >= retryAt)
+      .filter(({ ageMs, retryAt }) => ageMs > DUE_FRACTION * checkIntervalMs && now >= retryAt)
       .sort((a, b) => a.retryAt - b.retryAt || b.ageMs - a.ageMs);
     if (next !== undefined) this.#advance(this.#start(next.replica, /* request */ undefined));
   }
@@ -196,6 +214,6 @@ export class ConsistencyChecker {
   }
 
   #limitDelay(delayMs: number): number {
-    return Math.min(delayMs, (this.#options.limits.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
+    return Math.min(delayMs, (this.#options.checkIntervalMs || Number.POSITIVE_INFINITY) / 8);
   }
 }

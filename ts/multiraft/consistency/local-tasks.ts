@@ -7,6 +7,7 @@ import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX }
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
+import type { Scheduler } from '../scheduler.js';
 
 /**
  * After each step of a digest, the node pauses for this multiple of the step's duration. Background digests thus use at
@@ -24,9 +25,7 @@ export interface LocalTasksOptions {
   readonly snapshots: SnapshotStore;
   readonly tags: RequestTags;
   readonly clock: Clock;
-  readonly find: (group: number) => Replica | undefined;
-  /** Makes the event loop process the replica soon, without waking its group if that is quiescent. */
-  readonly scheduleQuietly: (replica: Replica) => void;
+  readonly scheduler: Scheduler;
   readonly sendReport: (node: number, report: ReplicaTaskReport) => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: unknown) => void;
@@ -63,7 +62,7 @@ export class LocalTasks {
   onRequest(leaderNode: number, request: ReplicaTaskRequest): void {
     const { group, term, id } = request;
     const report = { type: 'replicaTaskReport', group, term, id } as const;
-    const replica = this.#options.find(group);
+    const replica = this.#options.scheduler.find(group);
     if (replica === undefined) {
       this.#options.sendReport(leaderNode, { ...report, problem: 'the node has not created its replica yet' });
       return;
@@ -125,7 +124,7 @@ export class LocalTasks {
       if (isUrgent && this.#pause?.isBackground) this.#endPause();
       else this.#startStep();
     });
-    this.#options.scheduleQuietly(task.replica);
+    this.#options.scheduler.scheduleQuietly(task.replica);
   }
 
   /** Advances the oldest urgent digest, or else the oldest one, so that few RocksDB snapshots stay pinned for long. */
@@ -175,7 +174,7 @@ export class LocalTasks {
   #release(task: Task): void {
     if (task.state === 'waiting') {
       task.replica.applier.cancelStop();
-      if (!task.replica.isStopped) this.#options.scheduleQuietly(task.replica);
+      if (!task.replica.isStopped) this.#options.scheduler.scheduleQuietly(task.replica);
     } else if (task.state === 'digesting') this.#options.snapshots.stopDigest(task.request.group);
     task.state = 'finished';
   }

@@ -1,7 +1,8 @@
 import type { Logger } from '../../base/logger.js';
+import type { RaftNode } from '../../raft/raft-node.js';
 import type { Storage, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
-import type { Replica } from '../replica.js';
+import type { Applier } from './applier.js';
 import { compactionIndex, exceedsLogLimits, type LogUsage, type RetentionInput } from './retention.js';
 
 /** The minimum time between requests for a RocksDB flush, across all replicas on this node. */
@@ -17,6 +18,9 @@ type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
 
 export interface LogCompactorOptions {
   readonly nodeId: number;
+  readonly groupId: number;
+  readonly raft: RaftNode;
+  readonly applier: Applier;
   readonly storage: Storage;
   readonly logger: Logger;
   readonly limits: NodeLimits;
@@ -29,7 +33,6 @@ export interface LogCompactorOptions {
  * after the store (RocksDB) has flushed its effects to disk.
  */
 export class LogCompactor {
-  readonly #replica: Replica;
   readonly #options: LogCompactorOptions;
   readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
@@ -45,11 +48,9 @@ export class LogCompactor {
    *   entries after `retainAfterIndex`. To keep those, the log may grow to `logLimitFactor` times its limits.
    */
   constructor(
-    replica: Replica,
     options: LogCompactorOptions,
     snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>,
   ) {
-    this.#replica = replica;
     this.#options = options;
     this.#snapshotRetention = snapshotRetention;
     options.logUsage.groupCount += 1;
@@ -57,7 +58,7 @@ export class LogCompactor {
 
   /** Compacts the log as if it had exceeded its limits, as soon as the store has flushed the current applied index. */
   request(): void {
-    this.#requestedIndex = this.#replica.applier.applied;
+    this.#requestedIndex = this.#options.applier.applied;
   }
 
   /**
@@ -66,8 +67,7 @@ export class LogCompactor {
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
     const { logBytes, diskFull } = disk;
-    const { storage, limits, logUsage: nodeUsage } = this.#options;
-    const { groupId, raft, applier } = this.#replica;
+    const { groupId, raft, applier, storage, limits, logUsage: nodeUsage } = this.#options;
     // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
@@ -111,7 +111,7 @@ export class LogCompactor {
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
   #needsCheck({ logBytes, diskFull, flushCount }: DiskState): boolean {
     const { limits, logUsage: nodeUsage } = this.#options;
-    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#replica.raft.firstIndex;
+    const isCompactionPending = this.#requestedIndex > 0 || this.#compactionTarget >= this.#options.raft.firstIndex;
     const isLowOnSpace = diskFull || exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
     return isCompactionPending || isLowOnSpace || flushCount !== this.#lastFlushCount;
   }
@@ -125,7 +125,7 @@ export class LogCompactor {
   }
 
   #onCompacted(index: number): void {
-    const { raft } = this.#replica;
+    const { raft } = this.#options;
     raft.onCompacted(index);
     this.#options.logger.debug('compacted the log', { node: this.#options.nodeId, firstIndex: index + 1 });
   }

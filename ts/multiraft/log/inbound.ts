@@ -11,8 +11,10 @@ import {
   RECORD_INFO_LENGTH,
   RECORD_KINDS,
 } from '../../storage/index.js';
-import { LOG_TIME_STEP_MS_MAX } from './log-clock.js';
 import { type BufferPool, Slab, type StagingArea } from './staging.js';
+
+/** The most that log time may advance from one record to the next. */
+export const LOG_TIME_STEP_MS_MAX = 60_000;
 
 const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));

@@ -35,8 +35,6 @@ interface LeaderEntriesDeps {
    */
   readonly proposals: Proposals;
   readonly splits: SplitTracker;
-  /** The highest revision in the log. */
-  readonly lastRevision: number;
 }
 
 /**
@@ -119,7 +117,8 @@ export class LeaderEntries {
    * for each node and must give all of them the same state.
    */
   #skipRevisionsAfterRestore(noopEntry: Entry): void {
-    const { applier, lastRevision } = this.#replica;
+    const { applier } = this.#replica;
+    const lastRevision = this.#logTail.end.nextRevision - 1;
     const { clusterId, clusterIdCandidate } = this.#membership;
     // Only a restored state has revisions but no cluster id.
     if (clusterId !== '' || lastRevision === 0 || noopEntry.index !== applier.applied + 1) return;

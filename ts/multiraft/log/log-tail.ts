@@ -1,8 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import type { Entry } from '../../raft/messages.js';
 import { type GroupRecovery, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
-import { type LogEnd, REVISIONS_SKIPPED_MAX } from './inbound.js';
-import { LogClock } from './log-clock.js';
+import { LOG_TIME_STEP_MS_MAX, type LogEnd, REVISIONS_SKIPPED_MAX } from './inbound.js';
 import type { PendingRecord } from './proposals.js';
 import { type StagedRecord, StagingArea } from './staging.js';
 
@@ -108,5 +107,43 @@ export class LogTail {
     const { index, term } = entry;
     this.#end = { index, term, time, nextRevision };
     return kind === RECORD_KINDS.conf ? slab.bytes.subarray(start + RECORD_HEADER_BYTES, end) : null;
+  }
+}
+
+/**
+ * Computes log time, a clock that is stored in every log record so that all replicas agree on it. A record's time is
+ * the previous record's time plus the monotonic time since this replica created or received that record, capped at one
+ * minute. So log time continues through an election, never decreases, and never runs faster than the replicas'
+ * monotonic clocks. No wall clock affects it.
+ */
+export class LogClock {
+  readonly #clock: Clock;
+  /** The reading of `clock` up to which elapsed time has been added to log time. */
+  #countedUntil: number;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+    this.#countedUntil = clock.now();
+  }
+
+  /** Called when another replica's record has become the end of the log. Earlier time is not counted. */
+  start(): void {
+    this.#countedUntil = this.#clock.now();
+  }
+
+  /** Returns the log time of the next record in whole milliseconds, and advances the clock. */
+  next(previousTime: number): number {
+    const elapsedMs = this.#elapsedMs();
+    this.#countedUntil += elapsedMs;
+    return previousTime + Math.min(elapsedMs, LOG_TIME_STEP_MS_MAX);
+  }
+
+  /** Like `next`, but does not advance the clock. */
+  peek(previousTime: number): number {
+    return previousTime + Math.min(this.#elapsedMs(), LOG_TIME_STEP_MS_MAX);
+  }
+
+  #elapsedMs(): number {
+    return Math.max(0, Math.floor(this.#clock.now() - this.#countedUntil));
   }
 }

@@ -1,23 +1,24 @@
 import type { Clock, Random } from '../../base/clock.js';
-import { type Build, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
+import { type Build, toBuildInfo } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import type { DurablePosition, PeerHello } from '../../proto/peer-hello.js';
-import type { ConfState, ReplicaId } from '../../raft/messages.js';
-import type { RaftNode } from '../../raft/raft-node.js';
-import type { LogDamage, Storage } from '../../storage/index.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { Storage } from '../../storage/index.js';
 import { tryParseHostPort } from '../../transport/address.js';
 import { validateHello } from '../../transport/handshake.js';
 import type { Network } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
-import { PeerTable } from '../peers/peer-table.js';
+import type { PeerTable } from '../peers/peer-table.js';
+import { emptyRecovery } from '../raft-recovery.js';
+import type { Replica, ReplicaInit } from '../replica.js';
 import { MembershipChangeLogger } from './change-logger.js';
 import { Incarnations } from './incarnations.js';
 import { Membership, type MembershipState } from './membership.js';
 import { MembershipPersistence } from './persistence.js';
-import { type KnownMembers, RecoveryQuorum } from './recovery-quorum.js';
+import { RecoveryQuorum } from './recovery-quorum.js';
 import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
 
@@ -26,6 +27,13 @@ import { MembershipWarnings } from './warnings.js';
  * disk was wiped. Slightly longer than the longest interval at which members redial a disconnected node.
  */
 const BOOTSTRAP_WAIT_MS = 4_000;
+
+export interface AdmissionListener {
+  /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
+  readonly onDataLossSuspected: () => void;
+  /** Called when this node gains or loses the right to vote and acknowledge entries. */
+  readonly onMembershipStateChange: () => void;
+}
 
 export interface AdmissionOptions {
   readonly nodeId: ReplicaId;
@@ -41,20 +49,8 @@ export interface AdmissionOptions {
   readonly logger: Logger;
   readonly clientAddress: string;
   readonly labels: Labels;
-  /** Returns whether this node leads the meta group. */
-  readonly isLeader: () => boolean;
-  /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
-  readonly onDataLossSuspected: () => void;
-  /** Called when this node gains or loses the right to vote and acknowledge entries. */
-  readonly onMembershipStateChange: () => void;
-  /** Returns the current term of the meta group. */
-  readonly term: () => number;
-  /** Returns the feature level (the version of replicated behaviour) that a connecting peer must support. */
-  readonly level: () => FeatureLevel;
-  /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
-  readonly knownMembers: () => KnownMembers;
-  /** Returns the last configuration in the meta group's log, committed or not. */
-  readonly latestConf: () => ConfState;
+  readonly peerTable: PeerTable;
+  readonly createReplica: (init: ReplicaInit) => Replica;
   /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }
@@ -72,6 +68,8 @@ export interface AdmissionOptions {
  */
 export class Admission {
   readonly membership: Membership;
+  /** The local replica of the meta group. This class persists its configurations. */
+  readonly metaReplica: Replica;
   readonly peerTable: PeerTable;
   /** The address at which this node serves clients. */
   clientAddress: string;
@@ -89,32 +87,34 @@ export class Admission {
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
   readonly #changeLogger: MembershipChangeLogger;
+  #listener: AdmissionListener | undefined;
 
-  constructor(
-    options: AdmissionOptions,
-    recovered: {
-      readonly conf?: Uint8Array | undefined;
-      readonly confIndex: number;
-      readonly damaged?: LogDamage | undefined;
-    },
-  ) {
+  constructor(options: AdmissionOptions) {
     this.#options = options;
     this.clientAddress = options.clientAddress;
     this.#startedAt = options.clock.now();
-    this.peerTable = new PeerTable(options.clock);
+    this.peerTable = options.peerTable;
     this.#warnings = new MembershipWarnings(options.nodeId, options.logger);
-    const { nodeId, initialCluster, joined, storage, build } = options;
+    const { nodeId, initialCluster, metaGroupId, joined, storage, clock, build } = options;
+    const recovered =
+      storage.recoveredGroups().find(({ group }) => group === metaGroupId) ?? emptyRecovery(metaGroupId);
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
     const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
-      ...{ id: nodeId, directoryId, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
-      ...{ initialNodeIds: [...initialCluster.keys()], addresses: initialCluster },
+      id: nodeId,
+      directoryId,
+      isUninitialized,
+      clusterIdCandidate,
+      build,
+      savedConf: recovered.conf,
+      initialNodeIds: [...initialCluster.keys()],
+      addresses: initialCluster,
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.clusterId = storage.stateMachine.clusterId(options.metaGroupId);
-    this.#persistence = new MembershipPersistence({ ...options, membership: this.membership });
+    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId);
+    this.#persistence = new MembershipPersistence({ metaGroupId, storage, clock, membership: this.membership });
     this.#changeLogger = new MembershipChangeLogger(this.membership, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
@@ -123,6 +123,23 @@ export class Admission {
         location: recovered.damaged.description,
       });
     this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
+    this.metaReplica = options.createReplica({
+      groupId: metaGroupId,
+      recovery: recovered,
+      membership: this.membership,
+      onConfCommitted: (corrected) => this.#onConfCommitted(corrected),
+      confForSnapshot: (conf) => this.#confForSnapshot(conf),
+      onSnapshotConfSaved: (index, conf) => this.#onSnapshotConfSaved(index, conf),
+    });
+  }
+
+  setListener(listener: AdmissionListener): void {
+    this.#listener = listener;
+  }
+
+  /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
+  get isRepairing(): boolean {
+    return this.repair.phase !== 'intact';
   }
 
   /**
@@ -142,7 +159,7 @@ export class Admission {
     // A removed leader keeps running until it has transferred leadership. A node under log repair must first learn its
     // peers' terms.
     return (
-      (membershipState === 'member' || (membershipState === 'removed' && this.#options.isLeader())) &&
+      (membershipState === 'member' || (membershipState === 'removed' && this.metaReplica.role === 'leader')) &&
       !this.repair.isCollectingTerms
     );
   }
@@ -198,7 +215,7 @@ export class Admission {
    * @param correctedPeers - The peers whose directory id in the configuration differs from the one that this node had
    *   recorded.
    */
-  onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
+  #onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
     this.repair.onConfAdopted(this.membership.index);
     for (const id of correctedPeers) this.#options.network.disconnect(id);
@@ -206,7 +223,7 @@ export class Admission {
     const { state: membershipState } = this.membership;
     if (membershipState === 'removed') {
       this.#warnings.onRemoved();
-      this.#options.onMembershipStateChange();
+      this.#listener?.onMembershipStateChange();
     } else if (membershipState === 'identityMismatch')
       this.#onIdentityMismatch('the committed membership records a different directory id for this node');
   }
@@ -233,12 +250,12 @@ export class Admission {
    * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with what this node
    * knows about the members. If `conf` is empty, returns this node's own configuration.
    */
-  confForSnapshot(conf: Uint8Array): Uint8Array {
+  #confForSnapshot(conf: Uint8Array): Uint8Array {
     return conf.length === 0 ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
   }
 
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
-  onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
+  #onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
     this.membership.adoptSnapshotConf(decodeGroupConf(bytes), index);
     this.repair.onConfAdopted(index);
     this.syncPeers();
@@ -310,7 +327,7 @@ export class Admission {
     if (this.membership.ids.length > 1)
       this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
     this.#options.network.announce();
-    this.#options.onMembershipStateChange();
+    this.#listener?.onMembershipStateChange();
   }
 
   /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
@@ -322,7 +339,7 @@ export class Admission {
    * Advances log repair by one phase, if possible. Returns whether it did.
    * @param isPersisted - True if all state of the Raft core is durable.
    */
-  advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
+  advanceRepair(isPersisted: boolean): boolean {
     const { repair } = this;
     const { storage, logger, nodeId, metaGroupId, network } = this.#options;
     if (repair.phase === 'persisting' && isPersisted) {
@@ -330,7 +347,7 @@ export class Admission {
       this.#incarnations.markAllRecovered();
       if (!this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))) return false;
     }
-    if (!repair.advance(raft, isPersisted)) return false;
+    if (!repair.advance(this.metaReplica.raft, isPersisted)) return false;
     if (repair.phase === 'intact') {
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
@@ -341,10 +358,10 @@ export class Admission {
   /** Builds this node's hello for peer `to`. */
   hello(to: ReplicaId): PeerHello {
     const { nodeId, storage, labels, initialCluster } = this.#options;
-    const { voters, outgoing } = this.#options.latestConf();
+    const { voters, outgoing } = this.metaReplica.latestConf;
     return {
       ...toBuildInfo(this.#options.build),
-      ...this.#options.knownMembers(),
+      ...this.metaReplica.knownMembers,
       bootstrapId: storage.identity.bootstrapId,
       cluster: this.membership.clusterId,
       node: nodeId,
@@ -361,7 +378,7 @@ export class Admission {
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
-      ...this.repair.helloFields(this.#options.term()),
+      ...this.repair.helloFields(this.metaReplica.term),
       voters,
       outgoing,
       incarnation: this.#incarnations.current,
@@ -382,7 +399,9 @@ export class Admission {
       this.#checkForFormerCluster(peerHello);
     const memberDirectoryId = (other: ReplicaId) => this.membership.directoryIdOf(other);
     const { bootstrapId } = storage.identity;
-    const level = this.#options.level();
+    // The feature level is the version of replicated behaviour that a peer must support. A leader requires the latest
+    // level in its log, even if uncommitted, because it sends that log to peers. Other nodes require the committed one.
+    const level = this.metaReplica.role === 'leader' ? this.metaReplica.level : this.membership.conf.level;
     return validateHello(
       { bootstrapId, clusterId, nodeId, directoryId, highestNodeId, level, memberDirectoryId },
       peerHello,
@@ -419,7 +438,7 @@ export class Admission {
   /** Called when this node lacks an entry that it had reported to `peer` as durable (durable-position.ts). */
   onPositionLost(peer: ReplicaId, { group, index }: DurablePosition): void {
     // A node under repair is known to lack entries, so a rollback cannot be told from that damage.
-    if (this.repair.phase !== 'intact') return;
+    if (this.isRepairing) return;
     this.#suspectDataLoss(
       `it had told node ${peer} that entry ${index} of group ${group} was on its disk, so the data directory is an older copy, or the disk has lost synced writes`,
     );
@@ -431,9 +450,9 @@ export class Admission {
    */
   #suspectDataLoss(reason: string): void {
     if (!this.repair.suspectDataLoss(reason)) return;
-    const { storage, logger, network, onMembershipStateChange, onDataLossSuspected, nodeId } = this.#options;
+    const { storage, logger, network, nodeId } = this.#options;
     storage.incarnations.setRollbackSuspected(reason);
-    onDataLossSuspected();
+    this.#listener?.onDataLossSuspected();
     logger.error(
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
@@ -443,7 +462,7 @@ export class Admission {
       },
     );
     network.announce();
-    onMembershipStateChange();
+    this.#listener?.onMembershipStateChange();
   }
 
   /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
@@ -488,12 +507,12 @@ export class Admission {
     const { duplicateNodeWarning } = this.peerTable;
     if (duplicateNodeWarning === this.#duplicateNodeWarning) return;
     this.#duplicateNodeWarning = duplicateNodeWarning;
-    this.#options.onMembershipStateChange();
+    this.#listener?.onMembershipStateChange();
   }
 
   #onIdentityMismatch(reason: string): void {
     this.#warnings.onIdentityMismatch(reason, this.membership.directoryId);
-    this.#options.onMembershipStateChange();
+    this.#listener?.onMembershipStateChange();
   }
 }
 

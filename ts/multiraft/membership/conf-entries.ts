@@ -16,11 +16,8 @@ import type { MembershipChanges, MemberView } from './changes.js';
 import type { GroupMembers } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
 
-export interface ConfEntriesOptions {
-  /** Holds the group's latest committed configuration. */
-  readonly membership: GroupMembers;
-  /** The queue of requested membership changes. */
-  readonly changes: MembershipChanges;
+/** What this node knows about the nodes on which members of a group run. */
+export interface PeerView {
   readonly isConnected: (id: ReplicaId) => boolean;
   readonly labelsOf: MemberView['labelsOf'];
   /**
@@ -28,6 +25,14 @@ export interface ConfEntriesOptions {
    * a version of replicated behaviour.
    */
   readonly levelMaxOf: (id: ReplicaId) => number;
+}
+
+export interface ConfEntriesOptions {
+  /** Holds the group's latest committed configuration. */
+  readonly membership: GroupMembers;
+  /** The queue of requested membership changes. */
+  readonly changes: MembershipChanges;
+  readonly peers: PeerView;
   /**
    * Called when a configuration commits. A configuration records a random id for each member's data directory.
    * `corrected` lists the members for which this node had recorded a different id.
@@ -49,8 +54,6 @@ interface ConfProposal {
  */
 export class ConfEntries {
   readonly #options: ConfEntriesOptions;
-  /** Tells the change queue which members are connected, and which have nearly all of the leader's log. */
-  readonly #memberView: MemberView;
   /** Configurations that are in the log but not adopted yet. */
   #pending: { readonly index: number; readonly conf: GroupConf }[];
   /**
@@ -59,14 +62,8 @@ export class ConfEntries {
    */
   #barrierIndex = 0;
 
-  constructor(
-    options: ConfEntriesOptions,
-    { confRecords }: Pick<GroupRecovery, 'confRecords'>,
-    isCaughtUp: MemberView['isCaughtUp'],
-  ) {
+  constructor(options: ConfEntriesOptions, confRecords: GroupRecovery['confRecords']) {
     this.#options = options;
-    const { membership, isConnected, labelsOf } = options;
-    this.#memberView = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp, labelsOf };
     // `confRecords` are the configuration entries that were found in the log at startup.
     const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
     // `membership.index` is the log index of the configuration that is already adopted.
@@ -122,7 +119,7 @@ export class ConfEntries {
   }
 
   /** Adopts the configurations up to `index`, which must be committed. */
-  adoptUpTo(index: number): void {
+  adoptUpTo(index: number, raft: RaftNode): void {
     for (;;) {
       const [first] = this.#pending;
       if (first === undefined || first.index > index) return;
@@ -130,8 +127,18 @@ export class ConfEntries {
       const { membership, changes, onConfCommitted } = this.#options;
       onConfCommitted(membership.adopt(first.conf, first.index));
       // Responds to the change requests that this configuration satisfies.
-      changes.completeCommitted(membership.conf, this.#memberView);
+      changes.completeCommitted(membership.conf, this.#memberView(raft));
     }
+  }
+
+  /** Tells the change queue which members are connected, and which have nearly all of the leader's log. */
+  #memberView(raft: RaftNode): MemberView {
+    const { isConnected, labelsOf } = this.#options.peers;
+    return {
+      isConnected: (id) => id === raft.id || isConnected(id),
+      isCaughtUp: (id) => raft.isCaughtUp(id),
+      labelsOf,
+    };
   }
 
   /** @param index - The index of the leader's no-op entry. */
@@ -149,7 +156,7 @@ export class ConfEntries {
    */
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
-    const { membership, changes, levelMaxOf } = this.#options;
+    const { membership, changes, peers } = this.#options;
     // `planLeaveJoint` returns null unless the configuration is joint. `planConfChange` returns a string, the reason,
     // if the change cannot start yet.
     const leaveJoint = raft.planLeaveJoint();
@@ -157,7 +164,8 @@ export class ConfEntries {
     const mayBegin = (conf: GroupConf) => typeof raft.planConfChange(confStateOf(conf)) !== 'string';
     // New member details go first, because a requested join has to wait for them: the data directory ids of the initial
     // nodes must be recorded before it. These ids reveal a node whose directory was wiped or replaced.
-    const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#memberView, mayBegin);
+    const wanted =
+      membership.pendingUpdate(peers.levelMaxOf) ?? changes.next(membership.conf, this.#memberView(raft), mayBegin);
     if (wanted === null) return null;
     const configuration = raft.planConfChange(confStateOf(wanted));
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);

@@ -1,26 +1,61 @@
+import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { type ControlMessage, decodeControlMessages } from '../../proto/control-messages.js';
-import { PEER_FRAME } from '../../proto/peer-frames.js';
+import { decodeRaftFrame, PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
+import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
+import { malformed } from '../../proto/table-reader.js';
 import type { JoinRequest, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
+import type { ConsistencyChecker } from '../consistency/checker.js';
 import type { MultiRaftService } from '../dependencies.js';
 import type { Admission } from '../membership/admission.js';
 import { hasLostPosition } from '../membership/durable-position.js';
-import type { MultiRaft } from '../multi-raft.js';
-import type { NodeContext, Replica } from '../replica.js';
+import type { Replica } from '../replica.js';
 import type { Scheduler } from '../scheduler.js';
-import type { QuiesceMessage } from '../shards/quiescence.js';
-import { Inbox } from './inbox.js';
+import type { AntiEntropy } from '../shards/anti-entropy.js';
+import type { DescriptorBroadcast } from '../shards/descriptor-broadcast.js';
+import type { ReplicaLifecycle } from '../shards/lifecycle.js';
+import type { PlacementCommandHandler } from '../shards/placement-commands.js';
+import type { QuiesceMessage, Quiescence } from '../shards/quiescence.js';
+import type { LaggingFollowers } from './catch-up.js';
+import type { LinkMonitor } from './link-monitor.js';
+import type { PartitionDetector } from './partial-partition.js';
+import type { PeerTable } from './peer-table.js';
+import type { WallClocks } from './wall-clocks.js';
 
-export interface PeerEventsOptions extends NodeContext {
-  /** Checks the identities of this node and its peers, and decides whether this node may participate in Raft. */
+/** The node's event loop. */
+export interface EventLoop {
+  readonly isStopped: boolean;
+  /** A turn is one processing pass over the scheduled replicas. */
+  requestTurn(): void;
+  /** Stops the node after a fatal error. */
+  fail(error: unknown): void;
+}
+
+/** The components to which network events are routed. */
+export interface PeerEventsOptions {
+  readonly nodeId: number;
+  readonly clock: Clock;
+  readonly logger: Logger;
   readonly admission: Admission;
-  /** This node's replica of the meta group, the Raft group that stores cluster metadata and includes every node. */
+  readonly peerTable: PeerTable;
   readonly metaReplica: Replica;
-  /** Holds the local replicas, and the components that create, remove and quiesce (suspend when idle) them. */
   readonly scheduler: Scheduler;
+  readonly lifecycle: ReplicaLifecycle;
+  readonly quiescence: Quiescence;
+  readonly shardMap: ShardMapCache;
+  readonly descriptorBroadcast: DescriptorBroadcast;
+  readonly antiEntropy: AntiEntropy;
+  readonly placementCommands: PlacementCommandHandler;
+  readonly consistencyChecker: ConsistencyChecker;
+  readonly partitionDetector: PartitionDetector;
+  readonly links: LinkMonitor;
+  readonly wallClocks: WallClocks;
+  readonly laggingFollowers: LaggingFollowers;
   /** The layer above Raft, which handles forwarded client requests and join requests. */
   readonly service: MultiRaftService;
 }
@@ -30,35 +65,17 @@ export interface PeerEventsOptions extends NodeContext {
  * to the components that handle them.
  */
 export class PeerEvents implements NetworkHandler {
-  readonly multiRaft: MultiRaft;
+  readonly eventLoop: EventLoop;
   readonly #options: PeerEventsOptions;
-  readonly #inbox: Inbox;
 
-  constructor(multiRaft: MultiRaft, options: PeerEventsOptions) {
-    this.multiRaft = multiRaft;
+  constructor(eventLoop: EventLoop, options: PeerEventsOptions) {
+    this.eventLoop = eventLoop;
     this.#options = options;
-    const { nodeId, scheduler, metaReplica, admission, scheduleQuietly, fail } = options;
-    const { lifecycle, quiescence } = scheduler;
-    this.#inbox = new Inbox({
-      nodeId,
-      find: (groupId) => scheduler.find(groupId),
-      onUnknownReplica: (from, groupId, message) => lifecycle.onUnknownReplica(from, groupId, message),
-      acceptsSender: (replica, message) => lifecycle.acceptsSender(replica, message),
-      isParticipating: () => admission.isParticipating,
-      onMessage: (replica, message) => {
-        // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
-        if (replica === metaReplica) admission.repair.onMessage(message);
-        quiescence.onMessage(replica, message);
-        // Schedules the replica for processing, without waking it if it is quiescent.
-        scheduleQuietly(replica);
-      },
-      fail,
-    });
   }
 
   hello(to: number): PeerHello {
-    const { admission, scheduler } = this.#options;
-    return { ...admission.hello(to), knownDurablePosition: scheduler.links.durablePositionOf(to) };
+    const { admission, links } = this.#options;
+    return { ...admission.hello(to), knownDurablePosition: links.durablePositionOf(to) };
   }
 
   /**
@@ -72,7 +89,7 @@ export class PeerEvents implements NetworkHandler {
   }
 
   onHello(hello: PeerHello): void {
-    const { admission, scheduler, fail } = this.#options;
+    const { admission, scheduler, partitionDetector } = this.#options;
     try {
       admission.onHello(hello);
       const position = hello.knownDurablePosition;
@@ -80,33 +97,34 @@ export class PeerEvents implements NetworkHandler {
         admission.onPositionLost(hello.node, position);
       if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
     } catch (error) {
-      fail(error);
+      this.eventLoop.fail(error);
     }
     // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
     // start, lets it tell such a link from a restart.
-    scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
+    partitionDetector.flapDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
     scheduler.scheduleAll();
   }
 
   onConnected(node: number, connected: boolean): void {
-    const { nodeId: localNodeId, admission, scheduler, service, logger } = this.#options;
+    const { nodeId: localNodeId, peerTable, scheduler, service, logger } = this.#options;
+    const { quiescence, shardMap, antiEntropy, partitionDetector } = this.#options;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
     // Wake the quiescent replicas that involve the peer first, while they still know their leader.
     // `replica.onDisconnected` below clears the leader.
-    scheduler.quiescence.onConnectionChange(node);
+    quiescence.onConnectionChange(node);
     if (connected) {
       // Count again, per peer, the groups in which that peer's replica lags behind.
-      this.#options.laggingFollowers.recount(scheduler.quiescence.activeReplicas);
-      scheduler.shardMap.onNodeReachable(node);
+      this.#options.laggingFollowers.recount(quiescence.activeReplicas);
+      shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
-      scheduler.antiEntropy.onConnected(node);
+      antiEntropy.onConnected(node);
       this.#options.wallClocks.onConnected(node);
     } else {
-      scheduler.shardMap.onNodeUnreachable(node);
-      scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
+      shardMap.onNodeUnreachable(node);
+      partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
       for (const replica of scheduler.all) replica.onDisconnected(node);
     }
-    admission.peerTable.onConnected(node, connected);
+    peerTable.onConnected(node, connected);
     service.onConnected(node, connected);
     scheduler.scheduleAll();
   }
@@ -122,16 +140,16 @@ export class PeerEvents implements NetworkHandler {
 
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void {
     this.#options.service.onJoinRequest(frame, request);
-    this.multiRaft.requestTurn(); // a turn is one processing pass over the scheduled replicas
+    this.eventLoop.requestTurn();
   }
 
   /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
-    const { service, scheduler, fail } = this.#options;
-    if (this.multiRaft.isStopped) return;
-    scheduler.quiescence.markAlive(from);
+    const { service, quiescence } = this.#options;
+    if (this.eventLoop.isStopped) return;
+    quiescence.markAlive(from);
     try {
-      if (kind === PEER_FRAME.raft) this.#inbox.onFrame(from, head, tail);
+      if (kind === PEER_FRAME.raft) this.#onRaftFrame(from, head, tail);
       else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
       // The other kinds are snapshot frames (`snapshotOffer` and higher), and forwarded client requests and replies.
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
@@ -139,15 +157,58 @@ export class PeerEvents implements NetworkHandler {
     } catch (error) {
       // If the local storage engine has failed, stop this node. Other errors are rethrown, which closes the connection.
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
-      fail(error);
+      this.eventLoop.fail(error);
     }
-    this.multiRaft.requestTurn();
+    this.eventLoop.requestTurn();
+  }
+
+  /**
+   * Passes each message of a frame from node `from` to its replica. `head` holds the encoded messages, and `tail` holds
+   * the log entries of the appends. A message that no correct replica could send never reaches a Raft core.
+   *
+   * @throws EraftError `ERAFT_BAD_REQUEST` if a message is invalid. That closes the connection, but does not fail the
+   *   node.
+   */
+  #onRaftFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
+    const { nodeId, scheduler, lifecycle, admission, quiescence, metaReplica } = this.#options;
+    for (const incoming of decodeRaftFrame(head, tail.length)) {
+      const { message } = incoming;
+      // Messages are addressed by replica id. `nodeOf` returns the id of the replica's node.
+      if (nodeOf(message.from) !== from || nodeOf(message.to) !== nodeId)
+        throw malformed(
+          `message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`,
+        );
+      const replica = scheduler.find(incoming.group);
+      if (replica?.replicaId !== message.to) {
+        lifecycle.onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
+        continue;
+      }
+      // Reject a term that is implausibly far ahead of the replica's own.
+      const termError = replica.checkTerm(message.term);
+      if (termError !== null) throw malformed(termError);
+      if (!admission.isParticipating || !lifecycle.acceptsSender(replica, message)) continue;
+      try {
+        // `receive` validates the message and buffers its entries. It returns null if the replica cannot accept entries
+        // now, in which case the leader sends them again later.
+        const validated = replica.receive(incoming, tail);
+        if (validated === null) continue;
+        // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
+        if (replica === metaReplica) admission.repair.onMessage(validated);
+        quiescence.onMessage(replica, validated);
+        scheduler.scheduleQuietly(replica);
+        replica.step(validated);
+      } catch (error) {
+        if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
+        this.eventLoop.fail(error);
+        return;
+      }
+    }
   }
 
   /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
-    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector, links } = this.#options.scheduler;
+    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector, links } = this.#options;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
       // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
@@ -163,7 +224,7 @@ export class PeerEvents implements NetworkHandler {
         links.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
       else if (message.type === 'replicaTask' || message.type === 'replicaTaskReport')
-        this.#options.scheduler.consistencyChecker.onControlMessage(from, message);
+        this.#options.consistencyChecker.onControlMessage(from, message);
       else if (message.type === 'quiesce' || message.type === 'quiesced' || message.type === 'unquiesce')
         this.#onQuiesceMessage(from, message);
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
@@ -180,24 +241,24 @@ export class PeerEvents implements NetworkHandler {
    * information, replies with the shard's current descriptor.
    */
   #onPlacementCommand(from: number, message: ControlMessage): void {
-    const { scheduler } = this.#options;
-    if (!scheduler.placementCommands.handle(message)) scheduler.descriptorBroadcast.sendDescriptor(from, message.group);
+    const { placementCommands, descriptorBroadcast } = this.#options;
+    if (!placementCommands.handle(message)) descriptorBroadcast.sendDescriptor(from, message.group);
   }
 
   #onQuiesceMessage(from: number, message: QuiesceMessage): void {
-    const { scheduler } = this.#options;
+    const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(message.group);
-    if (replica !== undefined) scheduler.quiescence.onControlMessage(from, message, replica);
+    if (replica !== undefined) quiescence.onControlMessage(from, message, replica);
   }
 
   #onSnapshotFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const frame = decodeSnapshotFrame(kind, head);
-    const { scheduler } = this.#options;
+    const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
     replica.snapshots.onFrame(from, frame, tail);
-    scheduler.quiescence.unquiesce(replica);
+    quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.
-    this.#options.enqueue(replica);
+    scheduler.enqueue(replica);
   }
 }

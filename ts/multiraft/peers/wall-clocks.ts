@@ -3,6 +3,7 @@ import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { Network } from '../../transport/network.js';
+import type { ControlMessageSender } from './control-messages.js';
 
 /** Clocks that differ by at most this much count as equal. It bounds how early a key can expire. */
 export const CLOCK_TOLERANCE_MS = 100;
@@ -20,8 +21,7 @@ export interface WallClocksOptions {
   /** The local wall clock. */
   readonly unixMs: () => number;
   readonly network: Pick<Network, 'connected'>;
-  /** Sends a control message, which may be lost. */
-  readonly send: (node: number, message: ControlMessage) => void;
+  readonly controlMessages: ControlMessageSender;
 }
 
 /** A range of Unix times, in whole milliseconds. */
@@ -140,14 +140,25 @@ export class WallClocks {
 
   #requestReading(node: number): void {
     const { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs } = this.#instant();
-    this.#options.send(node, { type: 'readClock', group: this.#options.metaGroupId, sentAtMonotonicMs, sentAtUnixMs });
+    this.#options.controlMessages.send(node, {
+      type: 'readClock',
+      group: this.#options.metaGroupId,
+      sentAtMonotonicMs,
+      sentAtUnixMs,
+    });
   }
 
   onMessage(from: number, message: ControlMessage & { type: 'readClock' | 'clock' }): void {
     const received = this.#instant();
     const { group, sentAtMonotonicMs, sentAtUnixMs } = message;
     if (message.type === 'readClock') {
-      this.#options.send(from, { type: 'clock', group, sentAtMonotonicMs, sentAtUnixMs, unixMs: received.unixMs });
+      this.#options.controlMessages.send(from, {
+        type: 'clock',
+        group,
+        sentAtMonotonicMs,
+        sentAtUnixMs,
+        unixMs: received.unixMs,
+      });
       return;
     }
     const sent = { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs };

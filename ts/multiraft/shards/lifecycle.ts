@@ -1,30 +1,36 @@
 import { toLatin1 } from '../../base/bytes.js';
-import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
+import type { Clock } from '../../base/clock.js';
+import type { Build } from '../../base/feature-level.js';
+import type { Logger } from '../../base/logger.js';
+import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
-import type { GroupRecovery, SplitChild } from '../../storage/index.js';
-import { emptyRecovery } from '../empty-recovery.js';
+import type { GroupRecovery, SplitChild, Storage } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
-import { type NodeContext, Replica } from '../replica.js';
+import { emptyRecovery } from '../raft-recovery.js';
+import type { Replica, ReplicaInit } from '../replica.js';
+import type { RequestTags } from '../request-tags.js';
+import type { Scheduler } from '../scheduler.js';
 import { CreationGuard } from './creation-guard.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
 
-export interface ReplicaLifecycleOptions extends NodeContext {
+export interface ReplicaLifecycleOptions {
+  readonly nodeId: number;
+  readonly metaGroupId: number;
+  readonly build: Build;
+  readonly storage: Storage;
+  readonly tags: RequestTags;
+  readonly clock: Clock;
+  readonly logger: Logger;
   readonly controlMessages: ControlMessageSender;
-  /** Returns whether this node may vote, acknowledge entries and lead. */
-  readonly isParticipating: () => boolean;
-  /** Returns the local replica of any group, including the meta group. */
-  readonly find: (group: number) => Replica | undefined;
-  /** Returns whether the local replica of the meta group is repairing a damaged log. */
-  readonly isRepairing: () => boolean;
-  /**
-   * Returns the nodes that have a replica of the group, according to this node's cache of all shards (the shard map).
-   */
-  readonly nodesOf: (group: number) => readonly number[];
+  readonly scheduler: Scheduler;
+  readonly shardMap: ShardMapCache;
+  readonly admission: { readonly isParticipating: boolean; readonly isRepairing: boolean };
+  readonly createReplica: (init: ReplicaInit) => Replica;
   readonly onReplicaAdded: (localReplica: Replica) => void;
   readonly onReplicaRemoved: (localReplica: Replica) => void;
 }
@@ -80,10 +86,12 @@ export class ReplicaLifecycle {
     this.#options = options;
     this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
-    const nodesOf = (group: number): readonly number[] =>
-      options.nodesOf(group).filter((node) => node !== options.nodeId);
-    this.#lostReplicas = new LostReplicas({ ...options, nodesOf });
-    this.#creationGuard = new CreationGuard(options);
+    const { nodeId, metaGroupId, storage, clock, controlMessages, scheduler, shardMap, admission } = options;
+    const nodesOf = (group: number) => shardMap.nodesOf(group).filter((node) => node !== nodeId);
+    this.#lostReplicas = new LostReplicas({ controlMessages, clock, nodesOf });
+    const find = (group: number) => scheduler.find(group);
+    const isRepairing = () => admission.isRepairing;
+    this.#creationGuard = new CreationGuard({ storage, nodeId, metaGroupId, find, isRepairing });
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
@@ -110,10 +118,6 @@ export class ReplicaLifecycle {
         this.#deleteReplica(group, replicaId);
       else this.#createReplica(recovery, conf, confIndex);
     }
-  }
-
-  find(group: number): Replica | undefined {
-    return this.#shards.get(group)?.localReplica;
   }
 
   /** A warning about replicas that may have lost data, or an empty string if there are none. */
@@ -173,9 +177,9 @@ export class ReplicaLifecycle {
       const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, childConf, index);
       if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
-      if (this.#options.find(parent)?.raft.role === 'leader') localReplica.raft.campaign();
+      if (this.#options.scheduler.find(parent)?.role === 'leader') localReplica.raft.campaign();
       for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.raft.step(vote);
-      this.#options.schedule(localReplica);
+      this.#options.scheduler.schedule(localReplica);
     }
   }
 
@@ -253,7 +257,7 @@ export class ReplicaLifecycle {
     const now = this.#options.clock.now();
     if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
     shard.lastMembershipCheckAt = now;
-    const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
+    const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.shardMap.nodesOf(group)]);
     peers.delete(this.#options.nodeId);
     for (const peer of peers)
       this.#options.controlMessages.send(peer, { type: 'checkMembership', group, replica: members.id });
@@ -293,7 +297,7 @@ export class ReplicaLifecycle {
   #onPeerReplicaCreated(node: number, { localReplica }: LocalShard): void {
     if (localReplica.raft.role !== 'leader') return;
     localReplica.onPeerLostLog(node);
-    this.#options.schedule(localReplica);
+    this.#options.scheduler.schedule(localReplica);
   }
 
   #onCreateRequest(
@@ -349,7 +353,7 @@ export class ReplicaLifecycle {
       return null;
     }
     const members = new ShardMembers(replicaId, build, conf, index);
-    const localReplica = new Replica(this.#options, {
+    const localReplica = this.#options.createReplica({
       groupId: group,
       recovery,
       membership: members,
@@ -357,7 +361,7 @@ export class ReplicaLifecycle {
       confForSnapshot: (savedConf) => savedConf,
       onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adoptSnapshotConf(savedConf, snapshotIndex),
     });
-    localReplica.raft.setVotingEnabled(this.#options.isParticipating());
+    localReplica.raft.setVotingEnabled(this.#options.admission.isParticipating);
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', node, group });
     this.#options.onReplicaAdded(localReplica);

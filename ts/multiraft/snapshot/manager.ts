@@ -32,11 +32,6 @@ const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 export interface SnapshotManagerOptions {
-  /** The id of the replica's Raft group. */
-  readonly group: number;
-  readonly raft: RaftNode;
-  /** Applies committed entries to the state machine, in batches that may run on a background thread. */
-  readonly applier: Applier;
   readonly files: SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
@@ -49,6 +44,15 @@ export interface SnapshotManagerOptions {
   readonly requestNetworkFlush: () => void;
   /** Stops the node after a fatal error. */
   readonly fail: (error: EraftError) => void;
+}
+
+/** The replica whose snapshots are managed. */
+export interface SnapshotTarget {
+  /** The id of the replica's Raft group. */
+  readonly group: number;
+  readonly raft: RaftNode;
+  /** Applies committed entries to the state machine, in batches that may run on a background thread. */
+  readonly applier: Applier;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /** Returns whether the local replica has diverged, so that its data must not reach another replica. */
@@ -98,6 +102,7 @@ export class SnapshotManager {
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   readonly files: SnapshotFiles;
+  readonly #target: SnapshotTarget;
   readonly #options: SnapshotManagerOptions;
   #isCreating = false;
   #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
@@ -106,11 +111,37 @@ export class SnapshotManager {
   #pendingInstall: SnapshotPosition | null = null; // starts once the applier's batches in progress have finished
   #stopped = false;
 
-  constructor(options: SnapshotManagerOptions) {
+  constructor(target: SnapshotTarget, options: SnapshotManagerOptions) {
+    const { group, raft, confIndex, isDiverged } = target;
+    const { files, network, clock, random, logger, limits, snapshotTraffic, requestNetworkFlush } = options;
+    this.#target = target;
     this.#options = options;
-    this.files = options.files;
-    this.sender = new SnapshotSender({ ...options, requestSnapshot: () => this.#createForFollower() });
-    this.receiver = new SnapshotReceiver(options);
+    this.files = files;
+    this.sender = new SnapshotSender({
+      group,
+      raft,
+      files,
+      network,
+      clock,
+      random,
+      logger,
+      limits,
+      snapshotTraffic,
+      confIndex,
+      isDiverged,
+      requestNetworkFlush,
+      requestSnapshot: () => this.#createForFollower(),
+    });
+    this.receiver = new SnapshotReceiver({
+      group,
+      raft,
+      files,
+      snapshotTraffic,
+      network,
+      clock,
+      logger,
+      requestNetworkFlush,
+    });
   }
 
   /** The most recently created or received snapshot, or null if there is none. */
@@ -155,7 +186,7 @@ export class SnapshotManager {
    * request waits for the next one.
    */
   create(done: Callback<SnapshotInfo>): void {
-    this.#createRequests.push({ minIndex: this.#options.applier.applied, done });
+    this.#createRequests.push({ minIndex: this.#target.applier.applied, done });
     if (!this.#isCreating) this.#startCreate();
   }
 
@@ -188,14 +219,14 @@ export class SnapshotManager {
    * Tested:  test/multiraft/snapshot-manager.test.ts
    */
   install(position: SnapshotPosition): void {
-    this.#options.applier.pause();
+    this.#target.applier.pause();
     this.#pendingInstall = position;
   }
 
   /** Advances the pending installation and all transfers. Called each time the replica is processed. */
   advance(): void {
     const position = this.#pendingInstall;
-    if (position !== null && this.#options.applier.pendingBatches === 0) {
+    if (position !== null && this.#target.applier.pendingBatches === 0) {
       this.#pendingInstall = null;
       this.#startInstall(position);
     }
@@ -216,11 +247,11 @@ export class SnapshotManager {
       return;
     }
     this.#options.logger.info('installing a snapshot', {
-      group: this.#options.group,
+      group: this.#target.group,
       index: position.index,
       bytes: info.bytes,
     });
-    const conf = this.#options.confForSnapshot(info.conf);
+    const conf = this.#target.confForSnapshot(info.conf);
     this.#options.files.install(position, conf, (error) => {
       if (this.#stopped) return;
       if (error !== null) {
@@ -229,8 +260,8 @@ export class SnapshotManager {
       }
       this.#options.snapshotTraffic.installed += 1;
       this.receiver.onInstallFinished(/* succeeded */ true);
-      this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: position.index });
-      this.#options.onInstalled(info, conf);
+      this.#options.logger.info('installed a snapshot', { group: this.#target.group, index: position.index });
+      this.#target.onInstalled(info, conf);
     });
   }
 
@@ -241,8 +272,8 @@ export class SnapshotManager {
     }
     this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: position.index, error });
     this.receiver.onInstallFinished(/* succeeded */ false);
-    this.#options.applier.resume();
-    this.#options.raft.onInstallFailed(position.index);
+    this.#target.applier.resume();
+    this.#target.raft.onInstallFailed(position.index);
   }
 
   #createForFollower(): void {
@@ -250,7 +281,7 @@ export class SnapshotManager {
   }
 
   #startCreate(): void {
-    const appliedIndex = this.#options.applier.applied;
+    const appliedIndex = this.#target.applier.applied;
     this.#isCreating = true;
     this.#creatingFromIndex = appliedIndex;
     this.#options.files.create((error, info) => {
