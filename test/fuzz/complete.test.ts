@@ -14,7 +14,7 @@ const EXEMPT = Object.values({
     'ts/client/transport/web-socket.ts', // Masks outgoing frames. Incoming ones are parsed by message-reader.ts.
     'ts/placement/digest.ts',
     'ts/multiraft/log/proposals.ts',
-    'ts/multiraft/storage-responses.ts',
+    'ts/multiraft/request-tags.ts',
     'ts/multiraft/snapshot/storage-files.ts',
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',

@@ -53,7 +53,7 @@ import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
 import { raiseCommitToSnapshot } from './raft-recovery.js';
 import { type EntryCounts, Replica, type ReplicaInit, type ReplicaOptions, type ReplicaTimers } from './replica.js';
-import { RequestTags } from './request-tags.js';
+import { RequestTags, StorageResponses } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
 import { AntiEntropy } from './shards/anti-entropy.js';
 import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
@@ -62,7 +62,6 @@ import { PlacementCommandHandler } from './shards/placement-commands.js';
 import { Quiescence } from './shards/quiescence.js';
 import { SnapshotManager } from './snapshot/manager.js';
 import { SnapshotTraffic } from './snapshot/traffic.js';
-import { StorageResponses } from './storage-responses.js';
 import { Ticker } from './ticker.js';
 
 export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';

@@ -186,7 +186,7 @@ export class ConsistencyChecker {
     const procedure = new Procedure(this.#procedureOptions, replica, /* isUrgent */ request !== undefined);
     const steps = request?.type === 'rebuild' ? procedure.rebuild(request.node, request.from) : procedure.check();
     const lastPolledAt = this.#options.clock.now();
-    const operation = { replica, term: replica.raft.term, procedure, steps, requestId: request?.id, lastPolledAt };
+    const operation = { replica, term: replica.term, procedure, steps, requestId: request?.id, lastPolledAt };
     this.#operations.set(replica.groupId, operation);
     return operation;
   }
@@ -194,7 +194,7 @@ export class ConsistencyChecker {
   /** Runs the operation's next steps. After a leader change it is dropped, and the new leader starts it again. */
   #advance(operation: Operation): void {
     const { replica, term, steps } = operation;
-    if (replica.isStopped || replica.raft.role !== 'leader' || replica.raft.term !== term) this.#drop(operation);
+    if (replica.isStopped || replica.role !== 'leader' || replica.term !== term) this.#drop(operation);
     else if (operation.outcome === undefined) {
       try {
         const step = steps.next();

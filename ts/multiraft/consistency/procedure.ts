@@ -58,7 +58,7 @@ export class Procedure {
 
   onReport(node: number, { term, id, result, problem }: ReplicaTaskReport): void {
     const task = this.#tasks.find(({ member }) => nodeOf(member) === node);
-    if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.raft.term) return;
+    if (task === undefined || !isRunning(task) || id !== this.#taskId || term !== this.#replica.term) return;
     Object.assign(task, { lastReportAt: this.#options.clock.now(), result, problem });
   }
 

@@ -60,7 +60,7 @@ export class CreationGuard {
   get replicaToTombstone(): ReplicaId | null {
     const { storage, metaGroupId, nodeId, find } = this.#options;
     const metaReplica = find(metaGroupId);
-    if (metaReplica === undefined || metaReplica.applier.applied < metaReplica.raft.commit) return null;
+    if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return null;
     // A replica id combines a node id with an ordinal. The first shard inherits the meta group's ids, whose ordinal is
     // zero.
     return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;

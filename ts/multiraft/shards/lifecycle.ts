@@ -295,7 +295,7 @@ export class ReplicaLifecycle {
    * They may contain another split, whose child should not have to wait for a heartbeat.
    */
   #onPeerReplicaCreated(node: number, { localReplica }: LocalShard): void {
-    if (localReplica.raft.role !== 'leader') return;
+    if (localReplica.role !== 'leader') return;
     localReplica.onPeerLostLog(node);
     this.#options.scheduler.schedule(localReplica);
   }

@@ -55,7 +55,7 @@ export class PlacementCommandHandler {
   /** Returns false if the command was based on outdated information about the shard, such as its leader. */
   handle(command: ControlMessage): boolean {
     const replica = this.#findReplica(command.group);
-    if (replica?.raft.role !== 'leader') return false;
+    if (replica?.role !== 'leader') return false;
     let isUpToDate = true;
     // A split moves the keys from `key` upwards to a new group with the id `id`. `origin` records the reason for it.
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);

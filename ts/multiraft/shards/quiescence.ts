@@ -106,7 +106,7 @@ export class Quiescence {
    * follower can do its work without ticking.
    */
   onWork(replica: Replica): void {
-    if (this.#quiescentSince.has(replica) && replica.raft.role === 'leader') this.unquiesce(replica);
+    if (this.#quiescentSince.has(replica) && replica.role === 'leader') this.unquiesce(replica);
   }
 
   /**
@@ -162,14 +162,14 @@ export class Quiescence {
     for (const [node, replicas] of this.#quiescentByPeer) {
       if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
       if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
-      for (const replica of [...replicas]) if (replica.raft.role !== 'leader') this.unquiesce(replica);
+      for (const replica of [...replicas]) if (replica.role !== 'leader') this.unquiesce(replica);
     }
     // Once `RECONFIRM_INTERVAL_MS` has passed, a leader repeats its `quiesce` request, and unquiesces if the replies
     // take longer than an election timeout. A follower unquiesces if no request arrives for a second such interval.
     for (const [replica, since] of this.#quiescentSince) {
       const overdueMs = now - since - RECONFIRM_INTERVAL_MS;
       if (overdueMs <= 0) break;
-      const isLeader = replica.raft.role === 'leader';
+      const isLeader = replica.role === 'leader';
       if (isLeader && !this.#quiesceRequests.has(replica)) this.#requestQuiesce(replica, now);
       else if (overdueMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS))
         this.unquiesce(replica);
