@@ -239,7 +239,10 @@ test('a write to a newly created child shard survives a power failure of all nod
   assert.equal(errorCodeOrKind(client.call(leader, withGroup(4, putFrame([{ key: 'h', value: 'kept' }])))), 'written');
   for (const id of sim.ids) await sim.crash(id);
   for (const id of sim.ids) await sim.start(id);
-  const newLeader = sim.waitForLeader();
+  // Another node may reject the read with ERAFT_NOT_LEADER, and `FrameClient` does not retry.
+  const findLeader = () => sim.ids.find((id) => replicaOn(sim, id, 4)?.isEstablishedLeader);
+  await runUntilAsync(sim, () => findLeader() !== undefined, 'a leader of the child shard');
+  const newLeader = findLeader() ?? assert.fail();
   const reader = new FrameClient(sim);
   const read = reader.call(newLeader, withGroup(4, readFrame(['h'], { deadlineMs: 20_000 })));
   assert.deepEqual(read.kind === 'values' ? read.values : read, ['kept']);
