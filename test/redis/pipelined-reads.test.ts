@@ -48,7 +48,7 @@ test('on a split store, read-only scripts and transactions run one at a time', (
     const transaction = new Transaction({} as never, () => undefined);
     const session = { transaction, store: {}, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
-    for (const line of queuedLines) dispatch(session, parse(line), /* ordering */ undefined);
+    for (const line of queuedLines) void dispatch(session, parse(line), /* ordering */ undefined);
     return dispatcher.orderingFor(session, parse(name), /* isBetweenWrites */ false);
   };
   assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['exclusive', 'exclusive']);
