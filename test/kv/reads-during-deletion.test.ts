@@ -2,10 +2,11 @@
 // stand for a deletion that takes long.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../../ts/kv/revision-probe.js';
 import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES, META_GROUP } from '../../ts/proto/frame.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
-import { pauseApply } from '../support/simulated/shards.js';
+import { pauseApply, replicaOn } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 /** Stores the keys a to d, and commits the deletion of the range [b, d) without applying it. */
@@ -31,7 +32,7 @@ function startDeletion(sim: Simulation, ttlMsOfA = 0) {
     resumeApply();
     sim.run(300);
   };
-  return { send, finishDeletion };
+  return { leader, send, finishDeletion };
 }
 
 test('a read outside a range that is being deleted does not wait, even behind a read inside it', async () => {
@@ -92,4 +93,57 @@ test('a read waits for a write that only the storage engine can decode', async (
   const read = send(readFrame(['a']));
   finishDeletion();
   assert.deepEqual(read(), ['new']);
+});
+
+test('reads proceed beside large unapplied writes, and wait once those exceed 1 MiB', async () => {
+  await using sim = await Simulation.start({ seed: 7 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const largePut = () => putFrame([{ key: 'large', value: 'x'.repeat(600_000) }]);
+  send(putFrame([{ key: 'a', value: 'new' }]));
+  send(largePut());
+  const written = send(readFrame(['a']));
+  assert.deepEqual(send(readFrame(['d']))(), ['old']);
+  send(largePut());
+  const beyondLimit = send(readFrame(['d']));
+  assert.equal(beyondLimit(), 'waiting');
+  finishDeletion();
+  assert.deepEqual([written(), beyondLimit()], [['new'], ['old']]);
+});
+
+test('a read waits for a deletion whose range has no end', async () => {
+  await using sim = await Simulation.start({ seed: 8 });
+  const { send, finishDeletion } = startDeletion(sim);
+  send(encodeSingleCommand(META_GROUP, COMMAND.deleteRange, 'c', { number: -1 }));
+  const read = send(readFrame(['d']));
+  finishDeletion();
+  assert.deepEqual(read(), [undefined]);
+});
+
+test('a scan waits for the deletion, and then gets its response', async () => {
+  await using sim = await Simulation.start({ seed: 9 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const range = { start: Buffer.from('a'), end: Buffer.from('z') };
+  const scan = send(Buffer.from(revisionProbeFrame(META_GROUP, range, LINEARIZABLE_PROBE, /* deadlineMs */ 5_000)));
+  assert.equal(scan(), 'waiting');
+  finishDeletion();
+  assert.equal(scan(), 'other'); // `FrameClient` does not decode scan pages
+});
+
+test('a read that waits for the deletion is rejected when the leader steps down', async () => {
+  await using sim = await Simulation.start({ seed: 10 });
+  const { leader, send } = startDeletion(sim);
+  const read = send(readFrame(['b']));
+  replicaOn(sim, leader, META_GROUP)?.raft.transferLeadership();
+  sim.run(1_000);
+  assert.equal(read(), 'ERAFT_NOT_LEADER');
+});
+
+test('a read does not return a key that a jump of the wall clocks has expired during the deletion', async () => {
+  await using sim = await Simulation.start({ seed: 11 });
+  const { send, finishDeletion } = startDeletion(sim, /* ttlMsOfA */ 600_000);
+  for (const id of sim.ids) sim.node(id).wallClock.errorMs = 3_600_000;
+  sim.run(3_000); // the leader commits a no-op entry that credits the hour
+  const read = send(readFrame(['a']));
+  finishDeletion();
+  assert.deepEqual(read(), [undefined]);
 });

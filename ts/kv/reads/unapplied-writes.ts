@@ -4,8 +4,10 @@ import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
 import { type LogStore, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
 
-/** The most log bytes that one instance decodes, which takes a few milliseconds. */
+/** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
 const LOG_BYTES_MAX = 1024 * 1024;
+/** The usual size of the buffer for one read of the log. */
+const READ_BYTES = 32 * 1024;
 /** The most deleted ranges with which a key is compared. */
 const RANGES_MAX = 64;
 
@@ -43,10 +45,7 @@ export class UnappliedWrites {
    * script, a split or a step of a cross-shard transaction, for example), is not in memory, or exceeds the limits.
    */
   extendTo(commitIndex: number): boolean {
-    while (this.#areKeysKnown && this.#lastIndex < commitIndex) {
-      const record = this.#readCommandRecord(++this.#lastIndex);
-      this.#areKeysKnown = record !== undefined && batchesOfRecord(record).every((batch) => this.#addBatch(batch));
-    }
+    while (this.#areKeysKnown && this.#lastIndex < commitIndex) this.#areKeysKnown = this.#addRecords(commitIndex);
     return this.#areKeysKnown;
   }
 
@@ -56,17 +55,38 @@ export class UnappliedWrites {
     return this.#keys.has(key) || this.#ranges.some(({ first, end }) => first <= key && (end === '' || key < end));
   }
 
-  #readCommandRecord(index: number): Uint8Array | undefined {
+  /** Adds as many of the entries up to index `to` as one read of the log returns. Returns false if any key may change. */
+  #addRecords(to: number): boolean {
+    const records = this.#readRecords(to);
+    if (records === undefined) return false;
+    const headers = new Float64Array((to - this.#lastIndex) * RECORD_INFO_LENGTH);
+    const count = this.#log.inspectRecords(records, 0, records.length, headers);
+    for (let i = 0, start = 0; i < count; i++) {
+      const header = headers.subarray(i * RECORD_INFO_LENGTH);
+      const end = start + (header[RECORD_INFO.bytes] ?? 0);
+      if (header[RECORD_INFO.kind] !== RECORD_KINDS.commands) return false;
+      if (!batchesOfRecord(records.subarray(start, end)).every((batch) => this.#addBatch(batch))) return false;
+      this.#lastIndex++;
+      start = end;
+    }
+    return count > 0;
+  }
+
+  /** Returns undefined if the next record is not in memory, or would exceed `LOG_BYTES_MAX`. */
+  #readRecords(to: number): Uint8Array | undefined {
     const readInto = (out: Uint8Array): number =>
-      this.#log.readTail(this.#groupId, index, index, LOG_BYTES_MAX, out, /* outStart */ 0);
-    // For a buffer that is too small, the log returns the negated size of the record.
-    const bytes = -readInto(new Uint8Array(1));
+      this.#log.readTail(this.#groupId, this.#lastIndex + 1, to, LOG_BYTES_MAX, out, /* outStart */ 0);
+    let buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+    let bytes = readInto(buffer);
+    // If the buffer is too small, the log returns the negated size that it needs.
+    if (Math.abs(bytes) > this.#bytesLeft) return undefined;
+    if (bytes < 0) {
+      buffer = Buffer.allocUnsafeSlow(-bytes);
+      bytes = readInto(buffer);
+    }
+    if (bytes <= 0) return undefined;
     this.#bytesLeft -= bytes;
-    if (bytes <= 0 || this.#bytesLeft < 0) return undefined;
-    const record = new Uint8Array(bytes);
-    const header = new Float64Array(RECORD_INFO_LENGTH);
-    const isRead = readInto(record) === bytes && this.#log.inspectRecords(record, 0, bytes, header) === 1;
-    return isRead && header[RECORD_INFO.kind] === RECORD_KINDS.commands ? record : undefined;
+    return buffer.subarray(0, bytes);
   }
 
   #addBatch(batch: Uint8Array): boolean {

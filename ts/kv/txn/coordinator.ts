@@ -39,8 +39,8 @@ interface CrossShardBatch {
   readonly pending: PendingRequest;
   /** Identifies the client, whose batches must be applied in order. Zero if the batch has no session. */
   readonly session: number;
-  /** Maps each key to whether its current value is needed. */
-  readonly keys: KeyedMap<string, boolean>;
+  /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
+  keys?: KeyedMap<string, boolean>;
   /** The start time in the batch's lock priority. It stays the same in all attempts. */
   readonly startedAtUnixMs: number;
   /** Infinity until the first attempt. An attempt that ends in a moving lock queue does not count. */
@@ -90,8 +90,6 @@ export class Coordinator {
       frame: copySlice(frame, 0, frame.length),
       pending,
       session,
-      // Decoded now, because an exception here rejects only this request, whereas a later one would stop the node.
-      keys: decodeBatchKeys(frameBody(frame)),
       startedAtUnixMs: this.#deps.lockQueue.unixMs(),
       firstAttemptAt: Number.POSITIVE_INFINITY,
       nextAttemptAt: 0,
@@ -174,6 +172,7 @@ export class Coordinator {
     const keys = new KeyedMap<string, boolean>();
     for (const batch of batches) {
       batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
+      batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
       for (const [key, needsValue] of batch.keys) if (needsValue || !keys.has(key)) keys.set(key, needsValue);
     }
     const finishAttempt = (): void => {
