@@ -10,7 +10,7 @@ import { test } from 'node:test';
 import type { EraftError } from '../../../ts/client.js';
 import { COMMAND, COMMAND_FLAG, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
-import { errorCodeOrKind } from '../../support/simulated/frames.js';
+import { BATCH_STATUS } from '../../../ts/proto/result-batch.js';
 import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
 import {
@@ -58,7 +58,7 @@ async function openWithLockedKey(
   if (knowsSplit) await harness.runUntilDone(kv.put('3', 'x'));
   delayMessages(harness, [isTxnStep(COMMAND.resolve)], /* delays */ []); // Drop the message that would unlock key 1.
   // This transaction leaves key '1' locked. Its value does not matter.
-  await harness.runUntilDone(putAll(harness.textKv, '17', 'lent'));
+  await harness.runUntilDone(putAll(harness.textKv, '17', 'value'));
   await harness.crash(...COORDINATOR.nodes);
   await harness.runFor(3_000);
   return { harness, kv };
@@ -178,9 +178,8 @@ test('writes to a locked key that only the storage engine can decode get respons
   send(COMMAND_FLAG.crossShard, /* isUnusual */ false); // makes the next cross-shard write wait in the queue
   const requests = [send(COMMAND_FLAG.crossShard, /* isUnusual */ true), send(0, /* isUnusual */ true)];
   await harness.runFor(500);
-  assert.deepEqual(
-    requests.map((request) => errorCodeOrKind(client.responses.get(request) ?? assert.fail('no response'))),
-    ['ERAFT_BAD_REQUEST', 'written'],
-  );
+  const [crossShard, plain] = requests.map((request) => client.responses.get(request));
+  assert.equal(crossShard?.kind === 'error' && crossShard.error.code, 'ERAFT_BAD_REQUEST');
+  assert.equal(plain?.kind === 'written' && plain.status, BATCH_STATUS.blocked);
   await assertOtherKeysWritable(harness, kv);
 });
