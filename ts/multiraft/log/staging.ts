@@ -47,12 +47,13 @@ export class Slab {
   /** Reserves `count` bytes at the end and returns their offset. The bytes are not zeroed. */
   allocate(count: number): number {
     const offset = this.used;
-    this.used += count;
-    if (this.used > this.bytes.length) {
-      const bigger = this.#pool.acquire(Math.max(2 * this.bytes.length, this.used));
+    const end = offset + count;
+    if (end > this.bytes.length) {
+      const bigger = this.#pool.acquire(Math.max(2 * this.bytes.length, end));
       bigger.set(this.bytes.subarray(0, offset));
       this.bytes = bigger;
     }
+    this.used = end; // set last, because `acquire` can run out of memory
     return offset;
   }
 
