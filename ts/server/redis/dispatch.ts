@@ -139,7 +139,7 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
 
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(args);
-  // This comes first, because the client's wish counts whatever the reason for which the SELECT is rejected.
+  // This comes first, because the requested database must be recorded whatever makes the SELECT fail.
   const selectsOtherDatabase = name === 'select' && lowerCaseArg(args[1]) !== '0';
   if (selectsOtherDatabase) session.wantsOtherDatabase = true;
   const { arity, permissions = noPermissions } = command;
