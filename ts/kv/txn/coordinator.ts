@@ -366,7 +366,8 @@ export class Coordinator {
     const jitter = random();
     const requeued = batches.filter((batch) => {
       if (isQueueMoving) batch.firstAttemptAt = Number.POSITIVE_INFINITY;
-      else if ([...batch.keys.keys()].some(isInBlockingShard)) return this.#backOff(batch, blockingShard, jitter);
+      else if ([...(batch.keys?.keys() ?? [])].some(isInBlockingShard))
+        return this.#backOff(batch, blockingShard, jitter);
       return true;
     });
     this.#queue = requeued.concat(this.#queue);
