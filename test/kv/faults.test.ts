@@ -186,7 +186,7 @@ test('a local disk failure found while handling a peer message fails the node, n
     'the node must not have noticed the failure yet',
   );
   // `metaReplica` is the node's replica of group 1, the only shard.
-  const { term } = multiRaft.metaReplica.raft;
+  const { term } = multiRaft.metaReplica.inspect().raft;
   // Handling a snapshot offer accesses the storage, which exposes the failure.
   const snapshotInfo = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...snapshotInfo, transferId: 1, index: 1_000, chunkCount: 3, bytes: 3_000 });

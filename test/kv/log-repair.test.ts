@@ -131,7 +131,7 @@ test('a node that loses power just after its repair from a rollback is not repai
   await node.stop();
   node.rollBack();
   await node.start();
-  const isRepairing = (): boolean => node.multiRaft?.isRepairingLog === true;
+  const isRepairing = (): boolean => node.multiRaft?.cluster.isRepairingLog === true;
   sim.runUntil(isRepairing, 'the rollback to be detected');
   // Background writes that are requested after this point never complete.
   while (isRepairing()) sim.run(sim.time.nextDueAt - sim.time.now());

@@ -316,7 +316,7 @@ test('a repaired replica has the current configuration, even if its configuratio
     damaged.rollBack();
   }
   await damaged.start();
-  sim.runUntil(() => damaged.multiRaft?.isRepairingLog === false, 'log repair to finish', 30_000);
+  sim.runUntil(() => damaged.multiRaft?.cluster.isRepairingLog === false, 'log repair to finish', 30_000);
   assert.deepEqual(raft(sim, damaged.id).conf.voters, [1, 2, 3, 4, 5]);
   assert.deepEqual(damaged.multiRaft?.membership.ids, [1, 2, 3, 4, 5]);
 });

@@ -239,10 +239,10 @@ test('a node under log repair is not assigned new replicas', async () => {
   // For each shard, the one node that has no replica of it.
   const nodesWithoutReplica = before.map((nodes) => sim.ids.find((id) => !nodes.includes(id)) ?? 0);
   const damaged = nodesWithoutReplica.find((id) => id !== leader) ?? 0;
-  const peerInfo = sim.node(leader).multiRaft?.peers.get(damaged);
+  const peerInfo = sim.node(leader).multiRaft?.cluster.peers.get(damaged);
   assert.ok(peerInfo !== undefined);
   // Simulates the node's report that it lost part of its log and is fetching it again (log repair).
-  peerInfo.isRepairing = true;
+  Object.assign(peerInfo, { isRepairing: true });
   // Raises the replication factor, so that every shard needs its missing node.
   await requestPlacement(sim, leader, { type: 'replicas', count: 4 });
   assert.deepEqual(

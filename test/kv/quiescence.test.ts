@@ -17,7 +17,7 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   assert.equal(shards.length, 2);
   const quiescedNodeCount = (): number => sim.ids.filter((id) => sim.node(id).multiRaft?.quiescentCount === 2).length;
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce on all nodes');
-  const terms = (): unknown => sim.ids.map((id) => sim.node(id).multiRaft?.replicas.map(({ raft }) => raft.term));
+  const terms = (): unknown => sim.ids.map((id) => sim.node(id).multiRaft?.replicas.map(({ term }) => term));
   const termsBefore = JSON.stringify(terms());
   sim.run(150_000);
   assert.deepEqual(
@@ -29,7 +29,7 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   sim.runUntil(() => quiescedNodeCount() === 3, 'both shards to quiesce again');
   const shardLeader =
     sim.ids.find(
-      (id) => sim.node(id).multiRaft?.replicas.find((replica) => replica.groupId === 3)?.raft.role === 'leader',
+      (id) => sim.node(id).multiRaft?.replicas.find((replica) => replica.groupId === 3)?.role === 'leader',
     ) ?? 0;
   await sim.crash(shardLeader);
   const [other = 0] = sim.ids.filter((id) => id !== shardLeader);
@@ -47,10 +47,10 @@ test('when the leader of a quiesced shard is partitioned, a new leader is electe
     () => sim.ids.every((id) => sim.node(id).multiRaft?.quiescentCount === 2),
     'both shards to quiesce on all nodes',
   );
-  const shardLeader = sim.ids.find((id) => replicaAt(id)?.raft.role === 'leader') ?? 0;
+  const shardLeader = sim.ids.find((id) => replicaAt(id)?.role === 'leader') ?? 0;
   const others = sim.ids.filter((id) => id !== shardLeader);
   sim.hub.partition([shardLeader], others);
-  sim.runUntil(() => others.some((id) => replicaAt(id)?.raft.role === 'leader'), 'a new leader');
+  sim.runUntil(() => others.some((id) => replicaAt(id)?.role === 'leader'), 'a new leader');
   assert.equal(
     errorCodeOrKind(client.call(others[0] ?? 0, withGroup(3, putFrame([{ key: 'x', value: '2' }])))),
     'written',
@@ -67,7 +67,7 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
   // The meta group never quiesces, so its leader keeps talking to every node. The other two nodes have no such traffic
   // between them, so one of them must lead the shard.
   const currentMetaLeader = (): number => sim.leader(sim.ids);
-  const shardLeader = (): number => sim.ids.find((id) => replicaAt(id)?.raft.role === 'leader') ?? 0;
+  const shardLeader = (): number => sim.ids.find((id) => replicaAt(id)?.role === 'leader') ?? 0;
   await runUntilAsync(
     sim,
     () => shardLeader() !== 0 && shardLeader() !== currentMetaLeader(),

@@ -133,7 +133,7 @@ test('a read that waits for the deletion is rejected when the leader steps down'
   await using sim = await Simulation.start({ seed: 10 });
   const { leader, send } = startDeletion(sim);
   const read = send(readFrame(['b']));
-  replicaOn(sim, leader, META_GROUP)?.raft.transferLeadership();
+  replicaOn(sim, leader, META_GROUP)?.inspect().raft.transferLeadership();
   sim.run(1_000);
   assert.equal(read(), 'ERAFT_NOT_LEADER');
 });

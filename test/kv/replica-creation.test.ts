@@ -49,7 +49,7 @@ async function copyDataDir(sim: Simulation, id: number): Promise<void> {
 }
 
 async function makeLeader(sim: Simulation, node: number): Promise<void> {
-  const isLeader = (): boolean => replicaOn(sim, node, SHARD)?.raft.role === 'leader';
+  const isLeader = (): boolean => replicaOn(sim, node, SHARD)?.role === 'leader';
   for (let i = 0; i < 20 && !isLeader(); i++) {
     sim.node(sim.waitForLeader()).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: SHARD, node });
     await runForAsync(sim, 100);
@@ -87,7 +87,7 @@ async function assertWriteSurvivesLeaderCrash(sim: Simulation, { leader, lagging
   sim.hub.healOneWay(leader, lagging);
   sim.hub.healOneWay(lagging, leader);
   await runForAsync(sim, 5_000);
-  assert.equal(replicaOn(sim, lagging, SHARD)?.raft.leader, 0, 'elected a leader that lacks an acknowledged write');
+  assert.equal(replicaOn(sim, lagging, SHARD)?.leader, 0, 'elected a leader that lacks an acknowledged write');
   await sim.start(leader);
   await assertValue(sim, lagging, 'confirmed');
 }
@@ -105,12 +105,12 @@ test('a node rolled back to before a split does not recreate its replica of the 
   for (const id of [leader, lagging, rolledBack]) await sim.start(id);
   await runUntilAsync(
     sim,
-    () => sim.node(rolledBack).multiRaft?.isRepairingLog === true,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
     'the peers to report the rollback',
   );
   await runUntilAsync(
     sim,
-    () => sim.node(rolledBack).multiRaft?.isRepairingLog === false,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false,
     'the meta group replica to be repaired',
   );
   await runForAsync(sim, 100);
@@ -132,12 +132,12 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   for (const id of [lagging, rolledBack]) await sim.start(id);
   await runUntilAsync(
     sim,
-    () => sim.node(rolledBack).multiRaft?.isRepairingLog === true,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
     'the peers to report the rollback',
   );
   // The leader is still running, and asks the node to create its missing replica. Stop waiting if the node does so.
   const isRepairedOrRecreated = (): boolean =>
-    sim.node(rolledBack).multiRaft?.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
+    sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
   await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
   await assertWriteSurvivesLeaderCrash(sim, members);
 });
@@ -154,7 +154,7 @@ async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader:
   const leader = sim.waitForLeader();
   const [snapshotReceiver = 0, other = 0] = sim.ids.filter((id) => id !== leader);
   await runForAsync(sim, 1_000);
-  const lastIndexAtCrash = replicaOn(sim, snapshotReceiver, 1)?.raft.lastIndex ?? 0;
+  const lastIndexAtCrash = replicaOn(sim, snapshotReceiver, 1)?.lastIndex ?? 0;
   await sim.crash(snapshotReceiver);
   // Write two WAL segments' worth of data to the meta group, so that its log can be compacted.
   for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), /* shard */ 1);
@@ -164,7 +164,7 @@ async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader:
   void sim.node(leader).multiRaft?.compact();
   await runUntilAsync(
     sim,
-    () => (replicaOn(sim, leader, 1)?.raft.firstIndex ?? 0) > lastIndexAtCrash + 1,
+    () => (replicaOn(sim, leader, 1)?.inspect().raft.firstIndex ?? 0) > lastIndexAtCrash + 1,
     'the log to be compacted past the crashed follower',
   );
   await sim.crash(other);
@@ -188,7 +188,7 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
     'the follower to create its replica of the child shard',
   );
   await sim.crash(leader);
-  const raft = replicaOn(sim, snapshotReceiver, SHARD)?.raft;
+  const raft = replicaOn(sim, snapshotReceiver, SHARD)?.inspect().raft;
   assert.equal(raft?.lastIndex, 0, 'the log must still be empty');
   for (let i = 0; i < 50; i++) {
     await runForAsync(sim, 100);
@@ -215,7 +215,7 @@ test('a node rolled back to a snapshot of its running volume elects no leader th
   await sim.node(rolledBack).stop();
   sim.node(rolledBack).rollBack();
   await sim.start(rolledBack);
-  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.isRepairingLog === true;
+  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true;
   await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
   sim.hub.partitionOneWay(leader, lagging);
   sim.hub.partitionOneWay(lagging, leader);

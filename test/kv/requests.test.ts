@@ -99,10 +99,7 @@ test('when the connection to the leader breaks, a forwarded write has an unknown
   await using sim = await Simulation.start({ seed: 206 });
   const leader = sim.waitForLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
-  sim.runUntil(
-    () => sim.node(follower).multiRaft?.metaReplica.raft.leader === leader,
-    'the follower to know the leader',
-  );
+  sim.runUntil(() => sim.node(follower).multiRaft?.metaReplica.leader === leader, 'the follower to know the leader');
   const client = new FrameClient(sim);
   const write = client.send(follower, putFrame([{ key: 'a', value: '1' }]));
   const read = client.send(follower, readFrame(['a']));

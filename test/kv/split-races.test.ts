@@ -177,13 +177,13 @@ test('a child shard elects a leader in its first term, even if the followers app
   const [leader, ...others] = await createTwoShards(sim);
   const resumeCallbacks = others.map((id) => pauseApply(sim, id, 2));
   // The child starts in its parent's term, so its first election has term + 1.
-  const term = replicaOn(sim, leader, 2)?.raft.term ?? 0;
+  const term = replicaOn(sim, leader, 2)?.term ?? 0;
   const split = requestPlacement(sim, leader, { type: 'split', key: base64('g') });
   await runUntilAsync(sim, () => replicaOn(sim, leader, 4) !== undefined, 'the leader to create the child shard');
   await runForAsync(sim, 50);
   for (const resumeApply of resumeCallbacks) resumeApply();
   await runForAsync(sim, 100);
-  assert.deepEqual([replicaOn(sim, leader, 4)?.raft.role, replicaOn(sim, leader, 4)?.raft.term], ['leader', term + 1]);
+  assert.deepEqual([replicaOn(sim, leader, 4)?.role, replicaOn(sim, leader, 4)?.term], ['leader', term + 1]);
   await split;
 });
 
@@ -205,11 +205,11 @@ test('a removed leader that loses power before it deletes its replica tombstones
   const [leader, other, readdedNode] = await createTwoShards(sim);
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other, readdedNode] });
-  const id = replicaOn(sim, readdedNode, 2)?.raft.id ?? 0;
+  const id = replicaOn(sim, readdedNode, 2)?.inspect().raft.id ?? 0;
   // A replica that a move has added has an id above 2^32. One that a split has created has its node's id.
   assert.ok(id > 2 ** 32);
   sim.node(leader).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: 2, node: readdedNode });
-  await runUntilAsync(sim, () => replicaOn(sim, readdedNode, 2)?.raft.role === 'leader', 'the leadership transfer');
+  await runUntilAsync(sim, () => replicaOn(sim, readdedNode, 2)?.role === 'leader', 'the leadership transfer');
   const storage = sim.node(readdedNode).storage;
   assert.ok(storage !== null);
   storage.removeReplica = () => undefined; // The removal does not finish before the crash.
@@ -230,11 +230,7 @@ test('a write to a newly created child shard survives a power failure of all nod
   await using sim = await Simulation.start({ seed: 927 });
   const [leader] = await createTwoShards(sim);
   void requestPlacement(sim, leader, { type: 'split', key: base64('g') }).catch(() => undefined);
-  await runUntilAsync(
-    sim,
-    () => replicaOn(sim, leader, 4)?.raft.role === 'leader',
-    'the child shard to elect a leader',
-  );
+  await runUntilAsync(sim, () => replicaOn(sim, leader, 4)?.role === 'leader', 'the child shard to elect a leader');
   const client = new FrameClient(sim);
   assert.equal(errorCodeOrKind(client.call(leader, withGroup(4, putFrame([{ key: 'h', value: 'kept' }])))), 'written');
   for (const id of sim.ids) await sim.crash(id);
@@ -271,7 +267,7 @@ test('a request to create a replica for part of a newly split shard does not rep
   await runUntilAsync(sim, () => replicaOn(sim, laggingNode, 5) !== undefined, 'the replica of shard 5');
   assert.equal(
     // A replica from the split has the node id as its replica id. A replacement would have a higher one.
-    replicaOn(sim, laggingNode, 5)?.raft.id,
+    replicaOn(sim, laggingNode, 5)?.inspect().raft.id,
     laggingNode,
     'the node must have the replica from the split, not a replacement',
   );
@@ -282,7 +278,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   await using sim = await Simulation.start({ seed: 927, ids: [1, 2, 3, 4, 5] });
   const metaLeader = sim.waitForLeader();
   await requestPlacement(sim, metaLeader, { type: 'split', key: base64('t') });
-  const leader = (): number | undefined => sim.ids.find((id) => replicaOn(sim, id, 3)?.raft.role === 'leader');
+  const leader = (): number | undefined => sim.ids.find((id) => replicaOn(sim, id, 3)?.role === 'leader');
   await runUntilAsync(
     sim,
     () => sim.ids.filter((id) => replicaOn(sim, id, 3) !== undefined).length === 3,
@@ -293,7 +289,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const { storage } = sim.node(oldLeader);
   assert.ok(storage !== null);
   const isRemovedFromVoters = (): boolean =>
-    replicaOn(sim, oldLeader, 3)?.raft.conf.allVoters.includes(oldLeader) === false;
+    replicaOn(sim, oldLeader, 3)?.inspect().raft.conf.allVoters.includes(oldLeader) === false;
   const poll = storage.poll.bind(storage);
   let { durableSeq } = poll();
   storage.poll = () => {
@@ -309,11 +305,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   await runUntilAsync(sim, () => nodes.every(hasRemovedOldLeader), 'the new members to apply the change');
   // The old leader is no longer a member, but its replica must keep running until it has transferred leadership.
   await runForAsync(sim, 150);
-  assert.equal(
-    replicaOn(sim, oldLeader, 3)?.raft.role,
-    'leader',
-    'the leader was removed before it transferred leadership',
-  );
+  assert.equal(replicaOn(sim, oldLeader, 3)?.role, 'leader', 'the leader was removed before it transferred leadership');
   storage.poll = poll;
   await runUntilAsync(
     sim,
@@ -342,7 +334,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   // In a child shard's first configuration, `parent` is the id of the parent shard. Zero imitates a later
   // configuration.
   const conf = Buffer.from(encodeGroupConf({ ...oldReplica.conf, parent: 0 })).toString('base64');
-  const { id: replicaId } = oldReplica.raft;
+  const { id: replicaId } = oldReplica.inspect().raft;
   const { confIndex: index } = oldReplica;
   await requestPlacement(sim, leader, { type: 'move', shard: 2, nodes: [leader, other] });
   await runUntilAsync(

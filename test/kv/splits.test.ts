@@ -106,11 +106,7 @@ test('a client with a route from before the first split gets a wrong-shard error
     'a follower to learn of the split',
   );
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
-  await runUntilAsync(
-    sim,
-    () => sim.node(id).multiRaft?.metaReplica.raft.leader === 0,
-    'the meta group to lose its leader',
-  );
+  await runUntilAsync(sim, () => sim.node(id).multiRaft?.metaReplica.leader === 0, 'the meta group to lose its leader');
   const registerSession = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
   stampRequest(registerSession, FRAME.write, /* requestId */ 1, /* deadlineMs */ 5_000);
   const requestIds = [registerSession, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {

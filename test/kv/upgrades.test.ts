@@ -88,7 +88,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   sim.node(1).rollBack();
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
-    const peerError = sim.node(1).multiRaft?.peers.get(id)?.error;
+    const peerError = sim.node(1).multiRaft?.cluster.peers.get(id)?.error;
     assert.equal(peerError?.source, 'peer');
     assert.match(`${peerError.code} ${peerError.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }

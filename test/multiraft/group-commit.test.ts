@@ -108,7 +108,7 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   const leader = sim.waitForLeader();
   await requestPlacement(sim, leader, { type: 'split', key: base64('m') });
   // The split has created groups 2 (keys below `m`) and 3.
-  const lastIndexes = (): (number | undefined)[] => [2, 3].map((id) => replicaOn(sim, leader, id)?.raft.lastIndex);
+  const lastIndexes = (): (number | undefined)[] => [2, 3].map((id) => replicaOn(sim, leader, id)?.lastIndex);
   await runUntilAsync(
     sim,
     () => [2, 3].every((id) => replicaOn(sim, leader, id)?.isEstablishedLeader === true),

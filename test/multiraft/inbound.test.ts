@@ -5,8 +5,8 @@
 // with the test's .golden file.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { InboundAppends } from '../../ts/multiraft/log/inbound.js';
-import { BufferPool, StagingArea } from '../../ts/multiraft/log/staging.js';
+import { InboundAppends, StagingArea } from '../../ts/multiraft/log/log-tail.js';
+import { BufferPool } from '../../ts/multiraft/log/staging.js';
 import { encodeGroupConf, initialConf } from '../../ts/proto/group-conf.js';
 import type { Append } from '../../ts/raft/messages.js';
 import {

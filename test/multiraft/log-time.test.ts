@@ -74,7 +74,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
   const init = { groupId: 1, recovery, membership };
   const replica = new Replica(options as unknown as ReplicaOptions, init as unknown as ReplicaInit);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
-    replica.raft.tick();
+    replica.inspect().raft.tick();
     replica.processReady();
     replica.onDurable(1);
   }

@@ -2,12 +2,13 @@
 // of enough peers (its *recovery quorum*) from their connection handshakes (*hellos*). It then catches up from the
 // leader, and finally persists a vote for that leader, so that it cannot vote twice in the term.
 //
-// `repair.advance(raft, isPersisted)` returns true if the repair moved to its next phase. `isPersisted` says whether
+// `repair.advance(replica, isPersisted)` returns true if the repair moved to its next phase. `isPersisted` says whether
 // all Raft state is durable.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { RecoveryQuorum } from '../../ts/multiraft/membership/recovery-quorum.js';
 import { LogRepair } from '../../ts/multiraft/membership/repair.js';
+import type { Replica } from '../../ts/multiraft/replica.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import { RaftNode } from '../../ts/raft/raft-node.js';
@@ -111,6 +112,13 @@ function deliver(raft: RaftNode, repair: LogRepair, m: Message): void {
   persistAll(raft);
 }
 
+/** Returns the part of a replica that log repair uses, with the current state of `raft`. */
+function asReplica(raft: RaftNode): Replica {
+  const { term, leader, commit: commitIndex, durableIndex } = raft;
+  const methods = { termAt: raft.termAt.bind(raft), setVotingEnabled: raft.setVotingEnabled.bind(raft) };
+  return { term, leader, commitIndex, durableIndex, ...methods } as Replica;
+}
+
 function persistAll(raft: RaftNode): void {
   while (raft.hasReady()) {
     const { persist } = raft.ready();
@@ -127,7 +135,7 @@ function grantsVote(raft: RaftNode, from: number, term: number): boolean {
 test('a replica without corruption needs no repair', () => {
   const { raft } = replicaUnderRepair();
   const repair = new LogRepair(undefined, initialQuorumOf(3));
-  assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['intact', '', false]);
+  assert.deepEqual([repair.phase, repair.problem, repair.advance(asReplica(raft), true)], ['intact', '', false]);
 });
 
 test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
@@ -137,13 +145,13 @@ test('a replica under repair waits for its recovery quorum, and then enters the 
   repair.onHello(hello(3, 9, { isLogDamaged: true }));
   repair.onHello(hello(3, 9, { isUninitialized: true }));
   assert.equal(
-    repair.advance(raft, true),
+    repair.advance(asReplica(raft), true),
     false,
     'a peer counts only once, and not at all if it is uninitialized or under repair',
   );
   assertGolden('waiting for replica 3', repair.problem);
   repair.onHello(hello(3, 4));
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.deepEqual([repair.phase, raft.term], ['catchingUp', 6]);
 });
 
@@ -151,36 +159,40 @@ test("a term found in the corrupt part of the log is used if it is higher than t
   const { raft, repair } = replicaUnderRepair();
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
-  repair.advance(raft, true);
+  repair.advance(asReplica(raft), true);
   assert.equal(raft.term, CORRUPTION.highestTerm);
 });
 
 test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
   const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(raft, true);
+  repair.advance(asReplica(raft), true);
   persistAll(raft);
 
   deliver(raft, repair, append(6, 7, 4));
-  assert.equal(repair.advance(raft, true), false, 'no entry of term 6 is committed, so the commit index may be stale');
+  assert.equal(
+    repair.advance(asReplica(raft), true),
+    false,
+    'no entry of term 6 is committed, so the commit index may be stale',
+  );
   assert.equal(grantsVote(raft, 3, 6), false, 'no vote is granted during the repair');
 
   deliver(raft, repair, append(6, 7, 9));
   assert.equal(raft.commit, 7);
-  assert.equal(repair.advance(raft, true), false, 'the committed entries 8 and 9 are still missing');
+  assert.equal(repair.advance(asReplica(raft), true), false, 'the committed entries 8 and 9 are still missing');
 
   deliver(raft, repair, append(6, 9, 9));
   // Reports that the committed configuration at this index is now current. Only one that is newer than the replica's
   // old commit index, 4, counts.
   repair.onConfAdopted(4);
-  assert.equal(repair.advance(raft, true), false, 'the lost entries may have changed the configuration');
+  assert.equal(repair.advance(asReplica(raft), true), false, 'the lost entries may have changed the configuration');
   repair.onConfAdopted(9);
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.equal(repair.phase, 'persisting');
-  assert.equal(repair.advance(raft, false), false, 'the vote for this term is not durable yet');
+  assert.equal(repair.advance(asReplica(raft), false), false, 'the vote for this term is not durable yet');
   persistAll(raft);
   assert.equal(grantsVote(raft, 3, 6), false, 'the vote for this term is reserved for the leader');
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.deepEqual([repair.phase, repair.problem], ['intact', '']);
   for (let i = 0; i < 20; i++) raft.tick();
   assert.equal(grantsVote(raft, 3, 99), true, 'the replica votes normally in a later term');
@@ -189,38 +201,38 @@ test("the repair ends once the replica has the leader's committed entries and co
 test('a configuration entry from the leader completes the catch-up, even at an index below the old end of the log', () => {
   const { raft, repair } = replicaUnderRepair(1);
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(raft, true);
+  repair.advance(asReplica(raft), true);
   persistAll(raft);
   // These replace the uncommitted entries 2 to 4.
   const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 }));
   deliver(raft, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
   assert.deepEqual([raft.lastIndex, raft.commit], [3, 3]);
   repair.onConfAdopted(3);
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.equal(repair.phase, 'persisting');
 });
 
 test("the commit index on the replica's own disk does not complete the repair", () => {
   const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
-  repair.advance(raft, true);
+  repair.advance(asReplica(raft), true);
   persistAll(raft);
   // The heartbeat's commit index equals the replica's own. But the leader may have committed further entries, counting
   // acknowledgements for entries that the replica has since lost.
   const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
   raft.step({ type: 'heartbeat', ...heartbeat });
-  assert.deepEqual([raft.leader, raft.commit, repair.advance(raft, true)], [2, 4, false]);
+  assert.deepEqual([raft.leader, raft.commit, repair.advance(asReplica(raft), true)], [2, 4, false]);
 });
 
 test("a commit index from an earlier term's leader does not complete the repair", () => {
   const { raft, repair } = replicaUnderRepair();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(raft, true);
+  repair.advance(asReplica(raft), true);
   persistAll(raft);
   // Only the repair sees this commit index of term 6. The entries then arrive from the leader of term 7.
   repair.onMessage(append(6, 6, 6));
   deliver(raft, repair, append(7, 6, 4));
-  assert.equal(repair.advance(raft, true), false);
+  assert.equal(repair.advance(asReplica(raft), true), false);
 });
 
 test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
@@ -228,7 +240,7 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
     const repair = new LogRepair({ ...CORRUPTION, known }, initialQuorumOf(5));
     for (let peer = 2; ; peer++) {
       repair.onHello(hello(peer, 3));
-      if (repair.advance(replicaUnderRepair().raft, true)) return peer - 1;
+      if (repair.advance(asReplica(replicaUnderRepair().raft), true)) return peer - 1;
     }
   };
   assert.deepEqual([peersNeeded(true), peersNeeded(false)], [3, 4]);
@@ -251,9 +263,9 @@ test('a damaged peer counts once it has heard from an intact quorum, and its ter
   assert.deepEqual(repair.helloFields(raft.term), { term: 6, ...DAMAGED_WITH_QUORUM });
   // Replica 5 may have won term 7 with this replica's forgotten vote, after the other three had responded.
   hear(5, 2, { isLogDamaged: true });
-  assert.equal(repair.advance(raft, true), false);
+  assert.equal(repair.advance(asReplica(raft), true), false);
   hear(5, 7, DAMAGED_WITH_QUORUM);
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.equal(raft.term, 7);
 });
 
@@ -262,7 +274,7 @@ test('damaged peers do not count unless the intact ones are a quorum of the old 
     const { raft, repair, hear } = oneOfFive(voters, outgoing);
     for (const peer of [2, 3, 4]) hear(peer, 6);
     hear(5, 6, DAMAGED_WITH_QUORUM);
-    return repair.advance(raft, true);
+    return repair.advance(asReplica(raft), true);
   };
   assert.equal(advances([1, 2, 3], [2, 3, 5]), true);
   assert.equal(advances([1, 2, 5], []), false, 'the intact learners 3 and 4 are no substitute for voters');
@@ -286,15 +298,15 @@ test('after a membership change, the recovery quorum consists of all current mem
   // Replica 3 was replaced by 4, which is unreachable. Replica 5 has joined, but replica 2 does not know yet that this
   // is committed, so its `nextId` is still 5.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
-  assert.equal(repair.advance(raft, true), false);
+  assert.equal(repair.advance(asReplica(raft), true), false);
   assertGolden('waiting for replicas 4 and 5', repair.problem);
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
-  assert.equal(repair.advance(raft, true), false);
+  assert.equal(repair.advance(asReplica(raft), true), false);
   repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
   // Replica 5 does not know that yet, so it could still elect replica 4 together with the forgotten vote.
-  assert.equal(repair.advance(raft, true), false);
+  assert.equal(repair.advance(asReplica(raft), true), false);
   assertGolden('waiting for replica 5 to confirm a removal', repair.problem);
   repair.onHello(hello(5, 10, { members: [1, 2, 5], nextId: 6 }));
-  assert.equal(repair.advance(raft, true), true);
+  assert.equal(repair.advance(asReplica(raft), true), true);
   assert.equal(raft.term, 10);
 });

@@ -166,7 +166,7 @@ test('a snapshot whose creation finishes after the replica has stopped is not of
   for (const stopped of [false, true]) {
     const fixture = new Fixture(emptyDisk());
     // Replica 2 needs a snapshot. A transfer starts with an offer message.
-    fixture.snapshots.sender.enqueue(2);
+    fixture.snapshots.sendTo(2);
     fixture.turn(); // No snapshot exists, so one is created.
     assert.deepEqual([fixture.files.createCount, fixture.events], [1, []]);
     fixture.files.nextSnapshot = diskWithSnapshot(40, 4, 3, 10).complete;

@@ -10,8 +10,9 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { DeadlineWheel, PendingRequest } from '../../ts/kv/pending-request.js';
 import { CoalescingTimer } from '../../ts/multiraft/coalescing-timer.js';
 import { Applier } from '../../ts/multiraft/log/applier.js';
+import { StagingArea } from '../../ts/multiraft/log/log-tail.js';
 import { Proposals } from '../../ts/multiraft/log/proposals.js';
-import { BufferPool, Slab, StagingArea } from '../../ts/multiraft/log/staging.js';
+import { BufferPool, Slab } from '../../ts/multiraft/log/staging.js';
 import {
   DEFAULT_NODE_LIMITS,
   DEFAULT_RAFT_TIMEOUTS,

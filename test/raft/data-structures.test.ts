@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import { Majority } from '../../ts/raft/configuration.js';
 import { Inflights, Progress } from '../../ts/raft/progress.js';
-import { Majority } from '../../ts/raft/quorum.js';
 import { EntrySizes, RaftLog, TermRuns } from '../../ts/raft/raft-log.js';
 import { fc } from '../support/fast-check.js';
 import { confWithVoters } from './harness.js';

@@ -49,7 +49,7 @@ test('a learner takes over the vote of a lost voter, which returns as a learner'
   awaitMembers(sim, '2,4,5 + 1,3');
   await sim.start(3);
   sim.runUntil(() => sim.node(3).raft?.conf.voters.join() === '2,4,5', 'node 3 to catch up');
-  assert.equal(sim.node(3).multiRaft?.membershipState, 'member');
+  assert.equal(sim.node(3).multiRaft?.cluster.membershipState, 'member');
 });
 
 test('votes are spread over zones, so that the loss of the zone with two initial voters leaves a quorum', async () => {

@@ -182,14 +182,14 @@ test('a diverged leader sends no snapshot, even to a follower that needs one', a
   alter(harness, 3, '2');
   await check(harness);
   await harness.crash(2);
-  const { lastIndex } = replicaOf(harness, 1).raft;
-  while (replicaOf(harness, 3).raft.firstIndex <= lastIndex + 1) {
+  const { lastIndex } = replicaOf(harness, 1).inspect().raft;
+  while (replicaOf(harness, 3).inspect().raft.firstIndex <= lastIndex + 1) {
     await harness.runUntilDone(textKv.put('k', 'v'.repeat(8_000)));
     await harness.runFor(100);
   }
   await harness.crash(1);
   await harness.start(2);
-  await harness.runUntil(() => replicaOf(harness, 3).raft.needsSnapshot(2), 'node 2 to need a snapshot');
+  await harness.runUntil(() => replicaOf(harness, 3).inspect().raft.needsSnapshot(2), 'node 2 to need a snapshot');
   await harness.runFor(2_000);
   assert.equal(sim.kvNode(2).metrics().snapshotReceivedBytes, 0);
   await harness.start(1);
@@ -265,7 +265,7 @@ test('a rebuild from a trusted node fails when another node becomes the leader',
   alter(harness, 2, '2');
   alter(harness, 3, '7');
   const rebuilding = assert.rejects(cluster.rebuild(1, 2, { from: 1 }), { code: 'ERAFT_BAD_REQUEST' });
-  await harness.runUntil(() => replicaOf(harness, 1).raft.forcedSnapshotIndex(2) > 0, 'the snapshot');
+  await harness.runUntil(() => replicaOf(harness, 1).inspect().raft.forcedSnapshotIndex(2) > 0, 'the snapshot');
   await harness.runUntil(() => sim.node(3).raft?.lastIndex === sim.node(1).raft?.lastIndex, 'the no-op entry');
   await harness.crash(1);
   await harness.runUntil(() => sim.leader() === 3, 'node 3 to lead');
@@ -322,7 +322,7 @@ test('a diverged learner is given no vote until it is rebuilt', async () => {
   await harness.runFor(500);
   alter(harness, 4, '2');
   assert.deepEqual(await check(harness), ['1 diverged 4']);
-  const voters = (): string => replicaOf(harness, 1).raft.conf.voters.join();
+  const voters = (): string => replicaOf(harness, 1).inspect().raft.conf.voters.join();
   await harness.crash(3);
   await harness.runFor(1_500);
   await harness.runUntilDone(cluster.remove(3, { force: true }));
@@ -363,7 +363,7 @@ test('a replica that receives the index of a check together with later entries s
   const slowNode = harness.sim.node(3);
   slowNode.isDiskStalled = true;
   await harness.runUntilDone(harness.textKv.put('before', 'v'));
-  const stops = mock.method(replicaOf(harness, 3).applier, 'stopAt');
+  const stops = mock.method(replicaOf(harness, 3).inspect().applier, 'stopAt');
   const checking = harness.cluster.check();
   await harness.runUntil(() => stops.mock.callCount() > 0, 'the request');
   await harness.runUntilDone(harness.textKv.put('after', 'v'));
@@ -459,7 +459,7 @@ test('no vote moves during a dispute, and a replica that is marked during one is
   await joinNode(sim, new FrameClient(sim));
   await harness.crash(3);
   await harness.runFor(4_000);
-  assert.deepEqual(replicaOf(harness, 1).raft.conf.voters, [1, 2, 3]);
+  assert.deepEqual(replicaOf(harness, 1).inspect().raft.conf.voters, [1, 2, 3]);
 
   const mismatches = [{ shard: 1, isDisputed: true, diverged: [2] }];
   const consistency = { ...(await consistencyStatus(harness)), mismatches };

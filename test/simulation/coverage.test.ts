@@ -218,7 +218,7 @@ test('a node detects a full disk and recovers when space is available', async ()
   // `check` runs after every simulated event, so wrapping it samples the node's state.
   let diskFullChecks = 0;
   checker.check = () => {
-    if (simulation.nodes[0]?.multiRaft?.progress.diskFull === true) diskFullChecks++;
+    if (simulation.nodes[0]?.multiRaft?.cluster.progress.diskFull === true) diskFullChecks++;
     check();
   };
   const { violation } = await simulation.run();

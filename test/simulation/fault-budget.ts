@@ -109,7 +109,7 @@ export class FaultBudget {
     const conf = rafts.find(({ role }) => role === 'leader')?.conf;
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
     const hasAppliedEntries = (id: number): boolean =>
-      running.some((replica) => replica.id === id && (replica.runningReplica?.applier.applied ?? 0) > 0);
+      running.some((replica) => replica.id === id && (replica.runningReplica?.inspect().applier.applied ?? 0) > 0);
     const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.isDiskGone(nodeOf(id)));
     return allAccountedFor && rafts.every((raft) => isSameConf(raft.conf, conf)) ? conf : null;
   }

@@ -57,8 +57,8 @@ class FakeReplica {
   };
   /** `target` is the index up to which the replica has been told to apply entries. */
   readonly applier = { applied: 0, target: 0 };
-  readonly runningReplica = { raft: this.raft, applier: this.applier, conf: {} };
-  readonly multiRaft = { membership: { clusterId: '' }, isRepairingLog: false };
+  readonly runningReplica = { inspect: () => this, conf: {} };
+  readonly multiRaft = { membership: { clusterId: '' }, cluster: { isRepairingLog: false } };
   readonly node = {
     repairing: false,
     hasUndetectedRollback: false,
@@ -186,12 +186,12 @@ const CASES: Readonly<Record<string, (fixture: Fixture) => void>> = {
     for (const restored of [['2/1'], []]) {
       fake.lostImage = fake.image;
       fake.image = fake.lostImage.truncatedAtCorruption(recoveredUpTo(1));
-      fake.multiRaft.isRepairingLog = true;
+      fake.multiRaft.cluster.isRepairingLog = true;
       fake.node.repairing = true;
       fixture.checker.onRecovered(fake.replica, recoveredUpTo(1));
       fixture.updateAndCheck(2, {});
       fixture.write([2], restored);
-      fake.multiRaft.isRepairingLog = false;
+      fake.multiRaft.cluster.isRepairingLog = false;
       fixture.updateAndCheck(2, {});
     }
   },

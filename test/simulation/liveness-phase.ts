@@ -284,7 +284,9 @@ export class LivenessPhase {
     const isCaughtUp = (id: number): boolean =>
       // `id` is a replica id, which encodes the id of its node.
       lost.has(nodeOf(id)) ||
-      replicas.some((replica) => replica.id === id && (replica.runningReplica?.applier.applied ?? 0) >= target);
+      replicas.some(
+        (replica) => replica.id === id && (replica.runningReplica?.inspect().applier.applied ?? 0) >= target,
+      );
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
   }
 
@@ -293,7 +295,9 @@ export class LivenessPhase {
     const leader = cluster.leader();
     if (leader === 0) return false;
     const target = this.#targetIndex(META_GROUP, cluster.node(leader).raft?.lastIndex ?? 0);
-    return this.#healthyMembers.every(({ multiRaft }) => (multiRaft?.metaReplica.applier.applied ?? 0) >= target);
+    return this.#healthyMembers.every(
+      ({ multiRaft }) => (multiRaft?.metaReplica.inspect().applier.applied ?? 0) >= target,
+    );
   }
 }
 

@@ -100,7 +100,7 @@ export class SimulatedNode extends SimulatedDisk {
   #id: number;
   /** Survives restarts. */
   readonly wallClock = new WallClock(
-    () => this.multiRaft?.replicas.some(({ raft }) => raft.conf.allVoters.length === 1) ?? false,
+    () => this.multiRaft?.replicas.some(({ latestConf }) => latestConf.allVoters.length === 1) ?? false,
   );
   #isDiskStalled = false;
   #storageDriver: StorageDriver | null = null;
@@ -150,7 +150,7 @@ export class SimulatedNode extends SimulatedDisk {
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
   get multiRaft(): MultiRaft | null {
-    return (this.peerEvents?.eventLoop ?? null) as MultiRaft | null;
+    return (this.peerEvents?.localNode ?? null) as MultiRaft | null;
   }
 
   /**
@@ -162,7 +162,7 @@ export class SimulatedNode extends SimulatedDisk {
 
   /** The Raft core of the meta group. Null while the node is down or has failed. */
   get raft(): RaftNode | null {
-    return this.multiRaft?.metaReplica.raft ?? null;
+    return this.multiRaft?.metaReplica.inspect().raft ?? null;
   }
 
   get running(): boolean {
@@ -300,7 +300,7 @@ export class SimulatedNode extends SimulatedDisk {
    */
   pollRepair(): boolean {
     // Undefined while the node is down.
-    const isRepairingLog = this.multiRaft?.isRepairingLog;
+    const isRepairingLog = this.multiRaft?.cluster.isRepairingLog;
     // A node that repairs its log has detected the rollback.
     if (isRepairingLog === true) this.hasUndetectedRollback = false;
     if (!this.repairing || this.hasUndetectedRollback || isRepairingLog !== false) return false;

@@ -141,7 +141,10 @@ export class ReadinessCheck {
     const checker = this.#deps.checker();
     const replicas = checker.groups.find(({ group }) => group === checker.groupOf(key))?.replicas ?? [];
     const rafts = replicas
-      .filter(({ node, runningReplica }) => node.running && !this.#deps.isLost(node) && runningReplica?.applier.applied)
+      .filter(
+        ({ node, runningReplica }) =>
+          node.running && !this.#deps.isLost(node) && runningReplica?.inspect().applier.applied,
+      )
       .flatMap(({ raft }) => raft ?? []);
     const [latest] = rafts.toSorted((a, b) => b.lastIndex - a.lastIndex);
     return latest?.conf.voteResult((voter) => rafts.some(({ id }) => id === voter)) === 'won';

@@ -57,6 +57,6 @@ export class TrackedReplica {
   }
 
   get raft(): RaftNode | null {
-    return this.runningReplica?.raft ?? null;
+    return this.runningReplica?.inspect().raft ?? null;
   }
 }

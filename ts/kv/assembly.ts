@@ -100,7 +100,7 @@ export function createKvService(
   const { log, stateMachine, network, tls, random, logger, limits, counters, version, certificates, vitals } = options;
   const { bootstrapId, inflightBatchesMax, readSnapshotsMax, readSnapshotIdleMs, onRoleChange, onFailed } = options;
   const { nodeId, tags, bufferPool, wallClocks } = multiRaft;
-  const cluster: ClusterView = multiRaft;
+  const cluster: ClusterView = multiRaft.cluster;
   const turns: TurnRequests = multiRaft;
   // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
   // therefore stops the node in an orderly way.
@@ -227,6 +227,7 @@ export function createKvService(
       dispatcher,
       sendPlacementCommand,
     },
+    multiRaft.shardMap,
     options.segmentBytes,
   );
   const members = new MembershipHandler(

@@ -147,7 +147,7 @@ export class KvNode {
       // An injected clock means a simulation, where health measurements of the real machine would break determinism.
       const vitals = options.environment?.clock
         ? undefined
-        : new VitalSigns({ cluster: multiRaft, clock, counters, storage, dir: options.dir });
+        : new VitalSigns({ cluster: multiRaft.cluster, clock, counters, storage, dir: options.dir });
       const { service, raftEvents } = createKvService(multiRaft, {
         log: storage.log,
         stateMachine: storage.stateMachine,
@@ -229,16 +229,16 @@ export class KvNode {
    */
   applyEagerly(onApplied: () => void): void {
     let notifiedIndex = -1;
-    this.#multiRaft.metaReplica.appliedObserver = (applied) => {
+    this.#multiRaft.metaReplica.observeApplied((applied) => {
       if (applied !== notifiedIndex) onApplied();
       notifiedIndex = applied;
-    };
+    });
   }
 
   metrics(): MetricsSnapshot {
     const { entryCounts, replicas } = this.#multiRaft;
     const meta = this.#multiRaft.metaReplica;
-    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
+    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.cluster.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
     return {
@@ -251,7 +251,7 @@ export class KvNode {
       revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
       ...(isDown
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
-        : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
+        : countLocalShards(this.#multiRaft.cluster, this.#storage.stateMachine)),
       // A replica that has applied nothing is still waiting for its initial data, and is not counted.
       shardsLeaderless: replicas.filter(
         (replica) => replica.groupId !== META_GROUP && replica.appliedIndex > 0 && replica.leader === 0,
@@ -261,7 +261,7 @@ export class KvNode {
       storeBytes,
       queuedBytes,
       diskFull: diskFull ? 1 : 0,
-      logDamaged: this.#multiRaft.isRepairingLog ? 1 : 0,
+      logDamaged: this.#multiRaft.cluster.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,
       ...mergeTlsStatus(this.certificates),
@@ -291,7 +291,7 @@ export class KvNode {
    * @returns True if at least one transfer was started, and this node stepped down in every group in which one was.
    */
   transferLeadership(): Promise<boolean> {
-    return prepareShutdown(this.#multiRaft, this.service, this.#clock);
+    return prepareShutdown(this.#multiRaft.cluster, this.service, this.#clock);
   }
 
   /**

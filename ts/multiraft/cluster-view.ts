@@ -1,12 +1,16 @@
 import type { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
-import type { ShardMapCache } from '../placement/shard-map-cache.js';
+import type { ShardMapView } from '../placement/shard-map-cache.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
+import type { Admission } from './membership/admission.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
 import type { ReplicaHandle } from './replica-handle.js';
+import type { Scheduler } from './scheduler.js';
+import type { ReplicaLifecycle } from './shards/lifecycle.js';
+import type { Quiescence } from './shards/quiescence.js';
 
 /** The committed membership of the cluster, without the methods that change it. */
 export type MembershipView = Readonly<
@@ -16,58 +20,126 @@ export type MembershipView = Readonly<
   >
 >;
 
+export type LinkView = Readonly<Omit<LinkMonitor, 'tick' | 'onControlMessage'>>;
+
+interface ClusterViewSources {
+  readonly node: { readonly nodeId: number; readonly isStopped: boolean; readonly failure: EraftError | null };
+  readonly labels: Labels;
+  readonly electionTimeoutMs: number;
+  readonly shardMap: ShardMapView;
+  readonly links: LinkView;
+  readonly admission: Admission;
+  readonly peerTable: PeerTable;
+  readonly scheduler: Scheduler;
+  readonly quiescence: Quiescence;
+  readonly lifecycle: ReplicaLifecycle;
+  readonly hasBrokenLink: (node: number) => boolean;
+}
+
 /** What this node currently knows about the cluster and about itself. Reading it has no effects. */
-export interface ClusterView {
+export class ClusterView {
   readonly nodeId: number;
   /** The meta group stores the cluster's metadata. Every node is a member of it. */
   readonly metaGroupId: number;
   readonly membership: MembershipView;
-  /**
-   * This node's membership state for the operator. Unlike `membership.state`, it is also 'removed' if most peers refuse
-   * this node as a non-member.
-   */
-  readonly membershipState: MembershipState;
   /** This node's cache of each shard's key range, members and leader. */
-  readonly shardMap: ShardMapCache;
+  readonly shardMap: ShardMapView;
   /** The state and the round-trip times of the links between nodes. */
-  readonly links: LinkMonitor;
-  readonly peers: ReadonlyMap<ReplicaId, PeerInfo>;
+  readonly links: LinkView;
+  readonly peers: ReadonlyMap<ReplicaId, Readonly<PeerInfo>>;
   /**
    * Returns whether `node` is connected to fewer peers than some other node is, which indicates a partial network
    * partition.
    */
-  hasBrokenLink(node: number): boolean;
-  /** Returns how long a disconnected peer has been unreachable, and whether it was ever connected. */
-  disconnectedFor(node: ReplicaId): ReturnType<PeerTable['disconnectedFor']>;
-  /** Returns the labels, such as the zone, with which a node was configured. */
-  labelsOf(node: number): Labels;
-  /** Returns the address at which a node serves clients, or an empty string if none is known. */
-  clientAddressOf(node: number): string;
-
-  // ---- This node
+  readonly hasBrokenLink: (node: number) => boolean;
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
   readonly metaReplica: ReplicaHandle;
+  readonly electionTimeoutMs: number;
+  readonly #sources: ClusterViewSources;
+
+  constructor(sources: ClusterViewSources) {
+    this.#sources = sources;
+    this.nodeId = sources.node.nodeId;
+    this.membership = sources.admission.membership;
+    this.metaReplica = sources.admission.metaReplica;
+    this.metaGroupId = this.metaReplica.groupId;
+    this.shardMap = sources.shardMap;
+    this.links = sources.links;
+    this.peers = sources.peerTable.peers;
+    this.hasBrokenLink = sources.hasBrokenLink;
+    this.electionTimeoutMs = sources.electionTimeoutMs;
+  }
+
+  /**
+   * This node's membership state for the operator. Unlike `membership.state`, it is also 'removed' if most peers refuse
+   * this node as a non-member.
+   */
+  get membershipState(): MembershipState {
+    return this.#sources.admission.membershipState;
+  }
+
+  /** Returns how long a disconnected peer has been unreachable, and whether it was ever connected. */
+  disconnectedFor(node: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
+    return this.#sources.peerTable.disconnectedFor(node);
+  }
+
+  /** Returns the labels, such as the zone, with which a node was configured. */
+  labelsOf(node: number): Labels {
+    return node === this.nodeId ? this.#sources.labels : this.#sources.peerTable.infoOf(node).labels;
+  }
+
+  /** Returns the address at which a node serves clients, or an empty string if none is known. */
+  clientAddressOf(node: number): string {
+    return (node === this.nodeId ? this.#sources.admission : this.#sources.peerTable.infoOf(node)).clientAddress;
+  }
+
   /** All replicas on this node. */
-  readonly replicas: readonly ReplicaHandle[];
+  get replicas(): readonly ReplicaHandle[] {
+    return [...this.#sources.scheduler.all];
+  }
+
   /** Returns the local replica of a group, or undefined if this node has none. */
-  find(groupId: number): ReplicaHandle | undefined;
+  find(groupId: number): ReplicaHandle | undefined {
+    return this.#sources.scheduler.find(groupId);
+  }
+
   /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
-  readonly problem: string;
+  get problem(): string {
+    if (this.failure !== null) return this.failure.message;
+    const { scheduler, admission, lifecycle } = this.#sources;
+    const conflict = [...scheduler.all].find(({ conflictWarning }) => conflictWarning !== '')?.conflictWarning;
+    return admission.warning || conflict || lifecycle.problem || admission.metaReplica.statusNote;
+  }
+
   /**
    * A note for the node's status: `this.problem` if there is one, or else the progress of an incoming shard snapshot.
    * Empty if there is neither.
    */
-  readonly statusNote: string;
+  get statusNote(): string {
+    const { activeReplicas } = this.#sources.quiescence;
+    return this.problem || ([...activeReplicas].find(({ statusNote }) => statusNote !== '')?.statusNote ?? '');
+  }
+
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
-  readonly isRepairingLog: boolean;
+  get isRepairingLog(): boolean {
+    return this.#sources.admission.isRepairing;
+  }
+
   /** True after `stop` or `fail`. */
-  readonly isStopped: boolean;
-  readonly electionTimeoutMs: number;
+  get isStopped(): boolean {
+    return this.#sources.node.isStopped;
+  }
+
   /** The storage engine's progress counters, as of the start of the last turn. */
-  readonly progress: StorageProgress;
+  get progress(): StorageProgress {
+    return this.#sources.scheduler.progress;
+  }
+
   /** The fatal error that stopped this node, or null. */
-  readonly failure: EraftError | null;
+  get failure(): EraftError | null {
+    return this.#sources.node.failure;
+  }
 }
 
 /** Lets the service ask for work that belongs to no single replica. */

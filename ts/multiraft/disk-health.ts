@@ -3,7 +3,7 @@ import type { Logger } from '../base/logger.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import type { Health } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
-import type { PendingWrites } from './log/writer.js';
+import type { PendingWrites } from './log/log-tail.js';
 
 /**
  * How long a replica stays `degraded` after its disk was full or stalled. A degraded replica waits longer before it

@@ -7,7 +7,7 @@ import type { Configuration } from '../raft/configuration.js';
 import type { Health, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import type { Role } from '../raft/ready.js';
-import type { PendingRecord } from './log/proposals.js';
+import type { PendingRecord } from './log/staging.js';
 import type { MembershipChanges } from './membership/changes.js';
 
 /** What the service can ask of one Raft group's replica on this node. */

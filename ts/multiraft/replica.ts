@@ -5,6 +5,7 @@ import type { Logger } from '../base/logger.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
+import type { SnapshotFrame } from '../proto/snapshot-frames.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
@@ -13,24 +14,15 @@ import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { Ready, Role } from '../raft/ready.js';
-import {
-  type GroupRecovery,
-  RECORD_HEADER_BYTES,
-  RECORD_KINDS,
-  type Storage,
-  type StorageProgress,
-} from '../storage/index.js';
+import type { GroupRecovery, Storage, StorageProgress } from '../storage/index.js';
 import type { CoalescingTimer } from './coalescing-timer.js';
 import { type DiskHealthLog, DiskHealthMonitor, isUnhealthy } from './disk-health.js';
 import { Applier } from './log/applier.js';
 import { LogCompactor } from './log/compaction.js';
-import { InboundAppends } from './log/inbound.js';
-import { LeaderEntries, NOOP_ENTRY_BYTES } from './log/leader-entries.js';
-import { LogTail } from './log/log-tail.js';
-import { Proposals } from './log/proposals.js';
+import { LogTail, PendingWrites } from './log/log-tail.js';
+import { NOOP_ENTRY_BYTES, Proposals, Proposer } from './log/proposals.js';
 import type { LogUsage } from './log/retention.js';
-import { type BufferPool, recordBytes } from './log/staging.js';
-import { LogWriter, PendingWrites } from './log/writer.js';
+import type { BufferPool } from './log/staging.js';
 import { MembershipChanges } from './membership/changes.js';
 import { ConfEntries, type PeerView } from './membership/conf-entries.js';
 import type { GroupMembers } from './membership/group-members.js';
@@ -111,9 +103,6 @@ export interface EntryCounts {
   readonly applied: number;
 }
 
-/** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
-const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 } as const;
-
 /** Once this many bytes of commands have accumulated, they are proposed without waiting for the WAL write in flight. */
 const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
 
@@ -121,42 +110,35 @@ const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
  * One Raft group's replica on this node. It owns the Raft core (`RaftNode`, which does no I/O) and turns each `Ready`
  * into WAL writes, outgoing messages and applied entries. It also manages the group's snapshots and log compaction.
  *
- * `MultiRaft` runs replicas in *turns*, one per event-loop iteration. In a turn it calls `onProgress`,
+ * `EventLoop` runs replicas in *turns*, one per event-loop iteration. In a turn it calls `onProgress`,
  * `advanceSnapshots`, `propose`, `processReady`, `apply` and `endTurn`. The Raft core sees only the index, term and
  * size of an entry; the encoded bytes, called a *record*, are buffered here. An idle group is *quiescent* and does not
  * tick. The *meta group* stores the cluster's metadata, and every other group serves a shard.
  */
 export class Replica implements ReplicaHandle, AppendSource {
   readonly groupId: number;
-  readonly raft: RaftNode;
-  readonly applier: Applier;
-  readonly proposals: Proposals;
+  readonly #raft: RaftNode;
+  readonly #applier: Applier;
+  readonly #proposals: Proposals;
   /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
   #logConflict = '';
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
-  readonly pendingWrites = new PendingWrites();
+  readonly #pendingWrites = new PendingWrites();
   /** Tracks unfinished splits, each of which moves the upper part of the key range to a new group. */
-  readonly splits = new SplitTracker();
+  readonly #splits = new SplitTracker();
   /** The queue of requested membership changes. */
   readonly changes = new MembershipChanges();
-  /**
-   * If set, it is called in each turn with the applied index, and the replica applies entries as soon as they commit.
-   * It is set either on all replicas of a group or on none. The followers' observers are thus waiting too, so the
-   * leader sends entries to all followers at once, rather than to a quorum first.
-   */
-  appliedObserver: ((applied: number) => void) | null = null;
+  #appliedObserver: ((applied: number) => void) | null = null;
   readonly #nodeId: number;
   readonly #options: ReplicaOptions;
   readonly #membership: GroupMembers;
   readonly #createSnapshotManager: () => SnapshotManager;
   /** Created on first use, because most replicas never handle a snapshot. */
-  #snapshots: SnapshotManager | null = null;
+  #snapshots: SnapshotManager | undefined;
   /** Tracks the end of the log, and holds the records that this turn appends. */
   readonly #logTail: LogTail;
-  /** Creates the leader's own entries: no-ops, configuration changes and splits. */
-  readonly #leaderEntries: LeaderEntries;
-  readonly #inboundAppends: InboundAppends;
-  readonly #writer: LogWriter;
+  /** Creates the leader's entries: commands, no-ops, configuration changes and splits. */
+  readonly #proposer: Proposer;
   readonly #confEntries: ConfEntries;
   /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
@@ -177,54 +159,57 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   constructor(options: ReplicaOptions, init: ReplicaInit) {
     const { groupId, recovery, membership, onConfCommitted } = init;
-    const { storage, limits, times, clock, logger, bufferPool, scheduler, timers, peers, logUsage, diskHealthLog } =
-      options;
-    const { changes, splits, pendingWrites } = this;
+    const { storage, limits, times, clock, logger, bufferPool, scheduler, timers, peers } = options;
+    const { wallClocks, logUsage, diskHealthLog } = options;
+    const { changes } = this;
+    const splits = this.#splits;
+    const pendingWrites = this.#pendingWrites;
     this.groupId = groupId;
     this.#nodeId = nodeOf(membership.id);
     this.#options = options;
     this.#membership = membership;
-    this.#confEntries = new ConfEntries({ membership, changes, peers, onConfCommitted }, recovery.confRecords);
-    this.proposals = new Proposals(bufferPool);
+    const confEntries = new ConfEntries({ membership, changes, peers, onConfCommitted }, recovery.confRecords);
+    const proposals = new Proposals(bufferPool);
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
-    this.raft = new RaftNode(
-      this.#raftConfig(tickMs),
-      initialRaftState(recovery, this.#confEntries.initialConfs(recovery.lastIndex)),
-    );
-    this.applier = new Applier(
-      storage.stateMachine,
+    const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
+    const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    const schedule = () => this.schedule();
+    const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
+    this.#confEntries = confEntries;
+    this.#proposals = proposals;
+    this.#raft = raft;
+    this.#applier = applier;
+    const build = toBuildInfo(membership.build);
+    const lastTerm = raft.termAt(recovery.lastIndex);
+    const logTail = new LogTail(storage.log, clock, bufferPool, build, confEntries, splits, recovery, lastTerm);
+    this.#logTail = logTail;
+    this.#proposer = new Proposer({
       groupId,
-      recovery.appliedIndex,
-      limits,
-      () => this.schedule(),
-      timers.apply,
-    );
-    const { raft, applier, proposals } = this;
-    this.#logTail = new LogTail(storage.log, clock, recovery, this.raft.termAt(recovery.lastIndex));
-    this.#leaderEntries = new LeaderEntries(
-      { groupId, raft, applier, proposals, splits },
-      this.#logTail,
-      this.#confEntries,
+      raft,
+      applier,
+      proposals,
+      splits,
+      logTail,
+      confEntries,
       membership,
-      options.wallClocks,
-    );
-    this.#writer = new LogWriter(groupId, storage.log, this.#logTail, this.#confEntries, this.splits);
-    this.#inboundAppends = new InboundAppends(
-      storage.log,
-      this.#logTail.stagingArea,
-      toBuildInfo(membership.build),
-      bufferPool,
-    );
+      wallClocks,
+    });
     this.#createSnapshotManager = this.#snapshotManagerFactory(init);
-    this.#compactor = new LogCompactor(
-      { nodeId: this.#nodeId, groupId, raft, applier, storage, logger, limits, logUsage },
-      () => this.#snapshots ?? NO_SNAPSHOT_RETENTION,
-    );
-    this.#initialCounts = { committed: this.raft.commit, applied: recovery.appliedIndex };
+    this.#compactor = new LogCompactor({
+      nodeId: this.#nodeId,
+      groupId,
+      raft,
+      applier,
+      storage,
+      logger,
+      limits,
+      logUsage,
+    });
+    this.#initialCounts = { committed: this.#raft.commit, applied: recovery.appliedIndex };
     const stallMs = times.electionTimeoutMs;
     this.#diskHealth = new DiskHealthMonitor({ groupId, raft, pendingWrites, clock, diskHealthLog, stallMs });
-    this.#termGuard = new TermGuard(clock, () => this.raft.term);
+    this.#termGuard = new TermGuard(clock, () => this.#raft.term);
   }
 
   #raftConfig(tickMs: number): RaftConfig {
@@ -245,7 +230,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       // The groups that have a lagging follower on the same node share that catch-up rate.
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
-      isThrifty: () => limits.followerDelayMs > 0 && this.appliedObserver === null,
+      isThrifty: () => limits.followerDelayMs > 0 && this.#appliedObserver === null,
       mayBeTransferee: (member) => !this.#confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
@@ -258,88 +243,110 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#listener = listener;
   }
 
+  /**
+   * Calls `observer` in each turn with the applied index, and makes the replica apply entries as soon as they commit.
+   * Either all replicas of a group are observed, or none. The followers' observers are thus waiting too, so the leader
+   * sends entries to all followers at once, rather than to a quorum first.
+   */
+  observeApplied(observer: (applied: number) => void): void {
+    this.#appliedObserver = observer;
+  }
+
+  /** For tests and the simulator, which check invariants of these components and inject faults into them. */
+  inspect(): { readonly raft: RaftNode; readonly applier: Applier } {
+    return { raft: this.#raft, applier: this.#applier };
+  }
+
   stop(): void {
     if (!this.#isStopped) this.#compactor.stop();
     this.#snapshots?.stop();
     this.#isStopped = true;
-    this.applier.stop();
+    this.#applier.stop();
     this.#commitPiggyback.stop();
   }
 
   // ---- State. `ReplicaHandle` documents the members that the service uses.
 
   get replicaId(): ReplicaId {
-    return this.raft.id;
+    return this.#raft.id;
   }
 
   get role(): Role {
-    return this.raft.role;
+    return this.#raft.role;
   }
 
   get term(): number {
-    return this.raft.term;
+    return this.#raft.term;
   }
 
   get leader(): ReplicaId {
-    return this.raft.leader;
+    return this.#raft.leader;
   }
 
   get transferee(): ReplicaId {
-    return this.raft.transferee;
+    return this.#raft.transferee;
   }
 
   get commitIndex(): number {
-    return this.raft.commit;
+    return this.#raft.commit;
   }
 
   get lastIndex(): number {
-    return this.raft.lastIndex;
+    return this.#raft.lastIndex;
+  }
+
+  get durableIndex(): number {
+    return this.#raft.durableIndex;
   }
 
   get appliedIndex(): number {
-    return this.applier.applied;
+    return this.#applier.applied;
   }
 
   get applyTarget(): number {
-    return this.applier.target;
+    return this.#applier.target;
   }
 
   get hasEntriesToApply(): boolean {
-    return !this.applier.hasNothingToSubmit;
+    return !this.#applier.hasNothingToSubmit;
   }
 
   get isInstallingSnapshot(): boolean {
-    return this.raft.installing;
+    return this.#raft.installing;
   }
 
   get latestConf(): Configuration {
-    return this.raft.conf;
+    return this.#raft.conf;
   }
 
   get blockingFullDisks(): readonly ReplicaId[] {
-    return this.raft.blockingFullDisks;
+    return this.#raft.blockingFullDisks;
   }
 
   termAt(index: number): number {
-    return this.raft.termAt(index);
+    return this.#raft.termAt(index);
   }
 
   status(): ReplicaStatus {
-    const { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm } = this.raft;
-    const pendingWriteMs = this.pendingWrites.pendingMs(this.#options.clock.now());
+    const { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm } = this.#raft;
+    const pendingWriteMs = this.#pendingWrites.pendingMs(this.#options.clock.now());
     return { health, firstIndex, durableIndex, leaderCommit, lastTransferee, transferredLastTerm, pendingWriteMs };
   }
 
   followerProgress(): readonly ProgressStatus[] {
-    return this.raft.progress();
+    return this.#raft.progress();
   }
 
   healthOf(member: ReplicaId): Health {
-    return this.raft.healthOf(member);
+    return this.#raft.healthOf(member);
   }
 
   isCaughtUp(member: ReplicaId): boolean {
-    return this.raft.isCaughtUp(member);
+    return this.#raft.isCaughtUp(member);
+  }
+
+  hasAcknowledged(member: ReplicaId, index: number): boolean {
+    return this.#raft.hasAcknowledged(member, index);
   }
 
   get isStopped(): boolean {
@@ -361,7 +368,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** A local counter that increases whenever entries in the log are replaced. It is not the Raft term. */
   get epoch(): number {
-    return this.raft.epoch;
+    return this.#raft.epoch;
   }
 
   get lastRevision(): number {
@@ -390,12 +397,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   get isEstablishedLeader(): boolean {
-    const { role, term } = this.raft;
-    return (
-      role === 'leader' &&
-      this.#leaderEntries.noopEntry.term === term &&
-      this.applier.applied >= this.#leaderEntries.noopEntry.index
-    );
+    const { term, index } = this.#proposer.noopEntry;
+    return this.role === 'leader' && term === this.term && this.appliedIndex >= index;
   }
 
   /** True while the WAL's submission queue is full. The replica makes no progress until its write is accepted. */
@@ -405,12 +408,20 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** True if the Raft core has no pending `Ready` and all of its writes are durable. */
   get isPersisted(): boolean {
-    return this.pendingWrites.allDurable && !this.raft.hasReady();
+    return this.#pendingWrites.allDurable && !this.#raft.hasReady();
   }
 
   /** True while the storage engine has a WAL write or an apply in progress for this replica. */
   get awaitsStorage(): boolean {
-    return !this.pendingWrites.isEmpty || this.applier.awaitsStorage;
+    return !this.#pendingWrites.isEmpty || this.#applier.awaitsStorage;
+  }
+
+  get awaitsDiskOrQuorum(): boolean {
+    return !this.#pendingWrites.isEmpty || this.#raft.awaitsQuorum;
+  }
+
+  get hasProposals(): boolean {
+    return !this.#proposals.isEmpty;
   }
 
   get isDiskUnhealthy(): boolean {
@@ -419,39 +430,47 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** True if the whole log is committed, durable and applied, no work is pending, and the disk is healthy. */
   get isSettled(): boolean {
-    const { raft, applier, pendingWrites, proposals } = this;
-    const { lastIndex, commit, durableIndex } = raft;
-    const isLogFullyApplied = commit === lastIndex && durableIndex === lastIndex && applier.applied === lastIndex;
-    return isLogFullyApplied && pendingWrites.isEmpty && proposals.isEmpty && !raft.hasReady() && !this.isDiskUnhealthy;
+    const { lastIndex, commit, durableIndex } = this.#raft;
+    const isLogFullyApplied = commit === lastIndex && durableIndex === lastIndex && this.#applier.applied === lastIndex;
+    return (
+      isLogFullyApplied &&
+      this.#pendingWrites.isEmpty &&
+      this.#proposals.isEmpty &&
+      !this.#raft.hasReady() &&
+      !this.isDiskUnhealthy
+    );
   }
 
   /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
   get canQuiesce(): boolean {
-    const { raft, splits, applier, isEstablishedLeader } = this;
-    if (!isEstablishedLeader || !this.isSettled || raft.transferee !== 0 || !splits.isComplete(applier.applied))
+    if (
+      !this.isEstablishedLeader ||
+      !this.isSettled ||
+      this.#raft.transferee !== 0 ||
+      !this.#splits.isComplete(this.#applier.applied)
+    )
       return false;
-    if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true || this.isDiverged) return false;
+    if (!this.changes.isEmpty || this.#snapshots?.isSending === true || this.isDiverged) return false;
     const { peers } = this.#options;
-    const { id: ownReplicaId, conf, lastIndex } = raft;
+    const { id: ownReplicaId, conf, lastIndex } = this.#raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
       member !== ownReplicaId &&
-      (!raft.hasAcknowledged(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
+      (!this.#raft.hasAcknowledged(member, lastIndex) || isUnhealthy(this.#raft.healthOf(member))) &&
       peers.isConnected(member);
     return !conf.allVoters.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
   }
 
   /** The numbers of entries committed and applied since this replica was started. */
   get entryCounts(): EntryCounts {
-    const { raft, applier } = this;
     return {
-      committed: raft.commit - this.#initialCounts.committed,
-      applied: applier.applied - this.#initialCounts.applied,
+      committed: this.#raft.commit - this.#initialCounts.committed,
+      applied: this.#applier.applied - this.#initialCounts.applied,
     };
   }
 
   /** Returns whether the role, term or leader has changed since the last call. Logs a change of role or leader. */
   detectRoleChange(): boolean {
-    const { role, term, leader } = this.raft;
+    const { role, term, leader } = this.#raft;
     const previous = this.#lastRoleState;
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
@@ -470,18 +489,18 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
-    this.proposals.add(bytes, start, end, commandCount);
+    this.#proposals.add(bytes, start, end, commandCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
-    if (this.shouldDelayProposals) this.#options.scheduler.enqueue(this);
+    if (this.#shouldDelayProposals) this.#options.scheduler.enqueue(this);
     else this.#options.scheduler.schedule(this);
   }
 
   abandonBatches(): number {
-    return this.proposals.abandon();
+    return this.#proposals.abandon();
   }
 
   readIndex(context: number): boolean {
-    return this.raft.readIndex(context);
+    return this.#raft.readIndex(context);
   }
 
   raiseRevision(revision: number): void {
@@ -501,12 +520,12 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   applyNow(): void {
-    this.applier.requestApply();
+    this.#applier.requestApply();
     this.#options.scheduler.enqueue(this);
   }
 
   transferLeadership(transferee?: ReplicaId): boolean {
-    return transferee === undefined ? this.raft.transferLeadership() : this.raft.transferLeadershipTo(transferee);
+    return transferee === undefined ? this.#raft.transferLeadership() : this.#raft.transferLeadershipTo(transferee);
   }
 
   /**
@@ -519,12 +538,24 @@ export class Replica implements ReplicaHandle, AppendSource {
     childGroupId: number,
     origin: ShardOrigin = { from: this.groupId, by: 'manual', limit: 0 },
   ): string {
-    const blocker = this.#leaderEntries.splitBlocker();
+    const blocker = this.#proposer.splitBlocker();
     if (blocker !== '' || this.#blockedReady !== null) return blocker || 'the WAL write queue is full';
     this.processReady(); // appends a new leader's no-op entry, which must precede the split
-    const refusal = this.#leaderEntries.proposeSplit(key, childGroupId, origin);
+    const refusal = this.#proposer.proposeSplit(key, childGroupId, origin);
     if (refusal === '') this.schedule();
     return refusal;
+  }
+
+  get splitCount(): number {
+    return this.#splits.appliedCount;
+  }
+
+  hasSplitAfter(index: number): boolean {
+    return this.#splits.hasSplitAfter(index);
+  }
+
+  onChildCreated(hasCommitted: () => boolean): void {
+    this.#splits.onChildCreated(hasCommitted);
   }
 
   /**
@@ -533,11 +564,40 @@ export class Replica implements ReplicaHandle, AppendSource {
    */
   forceSnapshot(follower: ReplicaId): boolean {
     if (this.isBlocked || !this.isEstablishedLeader) return false;
-    this.raft.forceSnapshot(follower);
-    const isProposed = this.#leaderEntries.proposeNoop();
-    if (!isProposed) this.raft.cancelForcedSnapshot(follower);
+    this.#raft.forceSnapshot(follower);
+    const isProposed = this.#proposer.proposeNoop();
+    if (!isProposed) this.#raft.cancelForcedSnapshot(follower);
     this.schedule();
     return isProposed;
+  }
+
+  forcedSnapshotIndex(follower: ReplicaId): number {
+    return this.#raft.forcedSnapshotIndex(follower);
+  }
+
+  cancelForcedSnapshot(follower: ReplicaId): void {
+    this.#raft.cancelForcedSnapshot(follower);
+  }
+
+  campaign(): void {
+    this.#raft.campaign();
+  }
+
+  setVotingEnabled(enabled: boolean, minTerm = 0): void {
+    this.#raft.setVotingEnabled(enabled, minTerm);
+  }
+
+  /** See `Applier.stopAt`. */
+  stopApplyingAt(index: number, onReached: () => void): void {
+    this.#applier.stopAt(index, onReached);
+  }
+
+  cancelApplyStop(): void {
+    this.#applier.cancelStop();
+  }
+
+  countLaggingFollowers(): void {
+    if (this.role === 'leader') this.#options.laggingFollowers.add(this.#raft);
   }
 
   // ---- Input from peers, storage and the ticker
@@ -547,13 +607,13 @@ export class Replica implements ReplicaHandle, AppendSource {
    * snapshot message is withheld until the file is complete.
    */
   step(message: Message): void {
-    if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.raft.step(message);
+    if (message.type !== 'snapshot' || this.snapshots.mayStep(message)) this.#raft.step(message);
   }
 
   /** Returns an error message if no correct replica can have reached `term`, or null if the term is plausible. */
   checkTerm(term: number): string | null {
     if (this.#termGuard.isPlausible(term)) return null;
-    return `implausible term ${term}: this replica is in term ${this.raft.term}, and so many elections cannot have happened`;
+    return `implausible term ${term}: this replica is in term ${this.#raft.term}, and so many elections cannot have happened`;
   }
 
   /**
@@ -566,11 +626,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     // While the WAL's queue is full, drop any message that carries records.
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
-    const message = this.#inboundAppends.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
-    const problem = this.raft.validateMessage(message);
-    if ((message.type === 'append' || message.type === 'snapshot') && message.term >= this.raft.term)
+    const message = this.#logTail.receive(incoming, tail, hasPrevEntry);
+    const problem = this.#raft.validateMessage(message);
+    if ((message.type === 'append' || message.type === 'snapshot') && message.term >= this.#raft.term)
       this.#logConflict = problem;
-    else if (this.raft.role === 'leader') this.#logConflict = '';
+    else if (this.#raft.role === 'leader') this.#logConflict = '';
     if (problem !== '')
       throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     // A new leader's first entry needs the wall clocks of a quorum, so a vote counts only if that clock is known.
@@ -582,18 +642,18 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Returns whether the log matches the entry before the append. A committed entry matches even if it is compacted. */
   #hasPrevEntry({ index, logTerm }: Append): boolean {
-    return index <= this.raft.commit || this.raft.termAt(index) === logTerm;
+    return index <= this.#raft.commit || this.#raft.termAt(index) === logTerm;
   }
 
   /** Called when the connection to a node has ended. Messages in flight to or from that node are lost. */
   onDisconnected(nodeId: number): void {
-    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId);
-    this.#snapshots?.sender.onDisconnected(nodeId);
+    for (const replicaId of this.#replicasOn(nodeId)) this.#raft.onUnreachable(replicaId);
+    this.#snapshots?.onDisconnected(nodeId);
   }
 
   /** Called when a node has lost entries that it had acknowledged. A leader then resets that follower's progress. */
   onPeerLostLog(nodeId: number): void {
-    for (const replicaId of this.#replicasOn(nodeId)) this.raft.onUnreachable(replicaId, /* lostLog */ true);
+    for (const replicaId of this.#replicasOn(nodeId)) this.#raft.onUnreachable(replicaId, /* lostLog */ true);
   }
 
   /**
@@ -608,21 +668,22 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Returns whether the storage engine has completed anything that this replica waits for. */
   isAffectedBy({ durableSeq, applyCount }: StorageProgress): boolean {
-    const { isBlocked, pendingWrites, applier } = this;
-    return isBlocked || pendingWrites.hasCompleted(durableSeq) || applier.mayHaveProgressed(applyCount);
+    return (
+      this.isBlocked || this.#pendingWrites.hasCompleted(durableSeq) || this.#applier.mayHaveProgressed(applyCount)
+    );
   }
 
   /** Processes the WAL writes and applies that have completed since the last turn. */
   onProgress({ durableSeq, diskFull, applyCount }: StorageProgress): void {
     this.onDurable(durableSeq);
     this.#diskHealth.onProgress(diskFull);
-    if (this.applier.pollProgress(applyCount)) this.raft.onApplied(this.applier.applied);
+    if (this.#applier.pollProgress(applyCount)) this.#raft.onApplied(this.#applier.applied);
   }
 
   /** Reports that all WAL writes up to `walSeq` are durable, and sends the messages that waited for them. */
   onDurable(walSeq: number): void {
-    this.pendingWrites.confirm(walSeq, ({ persist, messages }) => {
-      if (persist !== null) this.raft.onDurable(persist);
+    this.#pendingWrites.confirm(walSeq, ({ persist, messages }) => {
+      if (persist !== null) this.#raft.onDurable(persist);
       this.#options.outbox.add(this, messages);
     });
   }
@@ -633,9 +694,9 @@ export class Replica implements ReplicaHandle, AppendSource {
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
     if (!afterPause) this.#diskHealth.update(now, progress.diskFull);
-    if (isAdmitted) this.raft.tick(afterPause);
+    if (isAdmitted) this.#raft.tick(afterPause);
     this.changes.tick();
-    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false);
+    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);
   }
 
   // ---- Proposing, handling `Ready` and applying
@@ -644,26 +705,14 @@ export class Replica implements ReplicaHandle, AppendSource {
   propose(): void {
     if (this.#blockedReady !== null) return;
     // A new leader's no-op entry must precede the commands. `processReady` creates its record.
-    if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
-    if (this.shouldDelayProposals) return;
-    if (!this.proposals.isEmpty) {
-      this.#leaderEntries.renewUnixTime();
-      // The commands below cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
+    if (this.#raft.role === 'leader' && this.#proposer.noopEntry.term !== this.#raft.term) this.processReady();
+    if (this.#shouldDelayProposals) return;
+    if (this.hasProposals) {
+      // The commands cause a WAL write. Later proposals of all groups wait for it, and then share the next write.
       this.#options.scheduler.joinGroupCommit(this);
+      this.#proposer.proposeCommands(this.#listener);
     }
-    for (const record of this.proposals.drain()) {
-      const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
-      const proposed = this.raft.propose(bytes);
-      if ('rejected' in proposed) {
-        this.#listener?.onNotProposed(record, proposed.rejected);
-        continue;
-      }
-      const entry = { index: proposed.index, term: this.raft.term, bytes };
-      // Write the record's header and checksum, and keep it for the WAL write.
-      this.#logTail.seal(entry, RECORD_KINDS.commands, record);
-      this.#listener?.onProposed(entry.index, entry.term, record);
-    }
-    this.#leaderEntries.proposeConf();
+    this.#proposer.proposeConf();
   }
 
   // SAFETY: commands are delayed while earlier entries are being written (group commit). An entry proposed at once
@@ -676,43 +725,40 @@ export class Replica implements ReplicaHandle, AppendSource {
   // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
   //          delayed.
   // Tested:  test/multiraft/group-commit.test.ts
-  get shouldDelayProposals(): boolean {
-    const { role, transferee } = this.raft;
+  get #shouldDelayProposals(): boolean {
+    const { role, transferee } = this.#raft;
     // A leadership transfer completes only when the transferee has every entry, so do not delay commands during one.
     if (role !== 'leader' || transferee !== 0) return false;
     if (this.#pauseCount > 0) return true;
-    if (this.applier.isBehind) return true; // the state machine lags; a turn follows when it advances
+    if (this.#applier.isBehind) return true; // the state machine lags; a turn follows when it advances
     return (
       (this.#options.scheduler.isGroupCommitInFlight || this.hasEntryInFlight) &&
-      this.proposals.bytes < GROUP_COMMIT_BYTES_MAX
+      this.#proposals.bytes < GROUP_COMMIT_BYTES_MAX
     );
   }
 
   /** True if this replica leads and its last entry is neither durable locally nor committed. */
   get hasEntryInFlight(): boolean {
-    const { role, lastIndex, commit, durableIndex } = this.raft;
+    const { role, lastIndex, commit, durableIndex } = this.#raft;
     return role === 'leader' && lastIndex > commit && lastIndex > durableIndex;
   }
 
   /** True if the Raft core has a `Ready` that can be handled in this turn. */
   get hasReady(): boolean {
-    return !this.isBlocked && this.raft.hasReady();
+    return !this.isBlocked && this.#raft.hasReady();
   }
 
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   processReady(): void {
-    this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
+    const { outbox, timers, limits } = this.#options;
+    outbox.add(this, this.#commitPiggyback.takeDue());
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
-    while (this.raft.hasReady()) {
-      const ready = this.raft.ready();
-      if (ready.noopEntry !== null) this.#leaderEntries.onBecomeLeader(ready.noopEntry);
+    while (this.#raft.hasReady()) {
+      const ready = this.#raft.ready();
+      if (ready.noopEntry !== null) this.#proposer.onBecomeLeader(ready.noopEntry);
       if (!this.#handleReady(ready)) return;
     }
-    if (this.raft.hasDeferred)
-      this.#options.timers.deferredFollower.schedule(
-        this.#sendToDeferredFollowers,
-        this.#options.limits.followerDelayMs,
-      );
+    if (this.#raft.hasDeferred) timers.deferredFollower.schedule(this.#sendToDeferredFollowers, limits.followerDelayMs);
   }
 
   /**
@@ -720,7 +766,7 @@ export class Replica implements ReplicaHandle, AppendSource {
    * if the WAL's queue is full, in which case the `Ready` is kept for a later turn.
    */
   #handleReady(ready: Ready): boolean {
-    if (!this.#writer.submit(ready)) {
+    if (!this.#logTail.submit(ready)) {
       this.#blockedReady = ready;
       return false;
     }
@@ -730,33 +776,34 @@ export class Replica implements ReplicaHandle, AppendSource {
     outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
     const messages = ready.sendWhenDurable;
     const { persist } = ready;
-    if (persist === null && this.pendingWrites.isEmpty) outbox.add(this, messages);
-    else this.pendingWrites.add({ walSeq: this.#writer.lastWalSeq, persist, messages, submittedAt: clock.now() });
-    let appendedBytes = 0;
-    for (const entry of ready.append) appendedBytes += entry.bytes;
-    // The applier is also told how many bytes were appended.
-    this.applier.allowUpTo(ready.applyUpTo, appendedBytes);
-    // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
-    // needs its no-op entry applied to be fully functional; or a split has committed, and the new group needs a quorum
-    // of replicas for its first election.
-    const { applied } = this.applier;
-    const isNewLeader =
-      this.raft.role === 'leader' &&
-      applied < this.#leaderEntries.noopEntry.index &&
-      this.#leaderEntries.noopEntry.index <= ready.applyUpTo;
-    const isObserved = this.appliedObserver !== null && applied < ready.applyUpTo;
-    if (isObserved || isNewLeader || this.splits.hasSplitToApply(applied, ready.applyUpTo)) {
-      this.applier.requestApply();
-      this.#commitPiggyback.flushSoon();
-    }
+    if (persist === null && this.#pendingWrites.isEmpty) outbox.add(this, messages);
+    else this.#pendingWrites.add({ walSeq: this.#logTail.lastWalSeq, persist, messages, submittedAt: clock.now() });
+    this.#allowApply(ready);
     // Make the configurations that have now committed current.
-    this.#confEntries.adoptUpTo(ready.applyUpTo, this.raft);
+    this.#confEntries.adoptUpTo(ready.applyUpTo, this.#raft);
     for (const read of ready.reads) this.#listener?.onReadIndex(read.context, read.index);
     for (const context of ready.readsLost) this.#listener?.onReadAborted(context);
-    for (const follower of ready.needSnapshot) this.snapshots.sender.enqueue(follower);
+    for (const follower of ready.needSnapshot) this.snapshots.sendTo(follower);
     if (ready.needSnapshot.length > 0) this.schedule();
     if (ready.install !== null) this.snapshots.install(ready.install);
     return true;
+  }
+
+  #allowApply(ready: Ready): void {
+    let appendedBytes = 0;
+    for (const entry of ready.append) appendedBytes += entry.bytes;
+    this.#applier.allowUpTo(ready.applyUpTo, appendedBytes);
+    // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
+    // needs its no-op entry applied to be fully functional; or a split has committed, and the new group needs a quorum
+    // of replicas for its first election.
+    const { applied } = this.#applier;
+    const noopIndex = this.#proposer.noopEntry.index;
+    const isNewLeader = this.role === 'leader' && applied < noopIndex && noopIndex <= ready.applyUpTo;
+    const isObserved = this.#appliedObserver !== null && applied < ready.applyUpTo;
+    if (isObserved || isNewLeader || this.#splits.hasSplitToApply(applied, ready.applyUpTo)) {
+      this.#applier.requestApply();
+      this.#commitPiggyback.flushSoon();
+    }
   }
 
   /**
@@ -764,29 +811,27 @@ export class Replica implements ReplicaHandle, AppendSource {
    * them.
    */
   readonly #sendToDeferredFollowers = (): void => {
-    if (this.#isStopped || !this.raft.hasDeferred) return;
-    this.raft.flushDeferred();
+    if (this.#isStopped || !this.#raft.hasDeferred) return;
+    this.#raft.flushDeferred();
     this.schedule();
   };
 
   /** Passes committed entries to the state machine. */
   apply(): void {
-    const { applier, raft } = this;
     if (this.isDiverged || this.#wasDiverged) this.#handleDivergence();
     // `run` returns true if the applied index has advanced.
-    if (applier.run(this.#wantsResults)) raft.onApplied(applier.applied);
+    if (this.#applier.run(this.#wantsResults)) this.#raft.onApplied(this.#applier.applied);
     this.#listener?.onApplied();
-    this.appliedObserver?.(applier.applied);
+    this.#appliedObserver?.(this.#applier.applied);
   }
 
   /** Reports a change of `isDiverged`, and makes a diverged leader transfer leadership as soon as a follower can lead. */
   #handleDivergence(): void {
-    const { isDiverged, raft } = this;
-    if (isDiverged && raft.role === 'leader' && raft.transferee === 0) raft.transferLeadership();
-    if (isDiverged === this.#wasDiverged) return;
-    this.#wasDiverged = isDiverged;
+    if (this.isDiverged && this.#raft.role === 'leader' && this.#raft.transferee === 0) this.#raft.transferLeadership();
+    if (this.isDiverged === this.#wasDiverged) return;
+    this.#wasDiverged = this.isDiverged;
     const { logger } = this.#options;
-    if (isDiverged) {
+    if (this.isDiverged) {
       logger.error(this.divergedError().message, { node: this.#nodeId, group: this.groupId });
       this.#listener?.onDiverged();
     } else logger.info('the replica agrees with a quorum again', { node: this.#nodeId, group: this.groupId });
@@ -795,27 +840,23 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
   endTurn(): void {
     if (this.#blockedReady !== null) return;
-    this.#logTail.stagingArea.clear();
-    this.#inboundAppends.clear();
-    this.proposals.clear();
+    this.#logTail.endTurn();
+    this.#proposals.clear();
   }
 
   // ---- AppendSource: called by the outbox
 
-  mayStillSend(append: Append, epoch: number): boolean {
-    const { raft } = this;
-    if (this.#isStopped) return false;
-    return (
-      raft.role === 'leader' && raft.term === append.term && raft.epoch === epoch && append.index + 1 >= raft.firstIndex
-    );
+  mayStillSend({ term, index }: Append, epoch: number): boolean {
+    if (this.#isStopped || this.role !== 'leader') return false;
+    return this.term === term && this.epoch === epoch && index + 1 >= this.#raft.firstIndex;
   }
 
   isAcknowledged({ to, last }: Append): boolean {
-    return this.raft.hasAcknowledged(to, last);
+    return this.#raft.hasAcknowledged(to, last);
   }
 
   onSendFailed(to: ReplicaId): void {
-    this.raft.onUnreachable(to);
+    this.#raft.onUnreachable(to);
   }
 
   // ---- Snapshots and log compaction
@@ -830,8 +871,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     return () =>
       this.#options.createSnapshotManager({
         group: this.groupId,
-        raft: this.raft,
-        applier: this.applier,
+        raft: this.#raft,
+        applier: this.#applier,
         confIndex: () => this.confIndex,
         isDiverged: () => this.isDiverged,
         confForSnapshot,
@@ -841,6 +882,10 @@ export class Replica implements ReplicaHandle, AppendSource {
           this.schedule();
         },
       });
+  }
+
+  onSnapshotFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
+    this.snapshots.onFrame(from, frame, tail);
   }
 
   /** Advances snapshot transfers and installation. Called once per turn. */
@@ -856,7 +901,7 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
   get statusNote(): string {
-    const statusNote = this.#snapshots?.receiver.statusNote ?? '';
+    const statusNote = this.#snapshots?.statusNote ?? '';
     return statusNote === '' || this.groupId === this.#options.metaGroupId
       ? statusNote
       : `shard ${this.groupId}: ${statusNote}`;
@@ -865,10 +910,8 @@ export class Replica implements ReplicaHandle, AppendSource {
   /** Resets the replica after a snapshot has replaced its state machine and log. */
   #onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotInfo): void {
     this.#logTail.resetTo({ index, term, time, nextRevision });
-    this.splits.onLogTruncated(index);
-    this.#confEntries.clear();
-    this.applier.resetTo(index);
-    this.raft.onInstalled(index, confStateOf(this.#membership.conf));
+    this.#applier.resetTo(index);
+    this.#raft.onInstalled(index, confStateOf(this.#membership.conf));
   }
 
   /**
@@ -894,6 +937,6 @@ export class Replica implements ReplicaHandle, AppendSource {
    * which may be long after the last write.
    */
   compactQuiescentLog(now: number, progress: StorageProgress): void {
-    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ true);
+    this.#compactor.maybeCompact(now, progress, /* isQuiescent */ true, this.#snapshots);
   }
 }

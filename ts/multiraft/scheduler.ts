@@ -1,5 +1,7 @@
+import type { Clock } from '../base/clock.js';
 import type { DurablePosition } from '../proto/peer-hello.js';
 import type { StorageProgress } from '../storage/index.js';
+import type { BusyPoller } from './busy-poll.js';
 import { durablePositionOf } from './membership/durable-position.js';
 import type { EntryCounts, Replica, ReplicaScheduler } from './replica.js';
 import type { Quiescence } from './shards/quiescence.js';
@@ -10,7 +12,7 @@ import type { Quiescence } from './shards/quiescence.js';
 const COMPACTION_CHECKS_PER_TICK = 16;
 
 /**
- * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of the `MultiRaft` event loop.
+ * Holds all replicas of a node and decides which of them run in a *turn*, one iteration of `EventLoop`.
  *
  * It also implements *group commit* across Raft groups. All groups share one WAL, and the entries that are proposed in
  * one turn form a batch. An entry proposed right after the batch would only queue behind it, and would cost each peer
@@ -20,7 +22,15 @@ const COMPACTION_CHECKS_PER_TICK = 16;
 export class Scheduler implements ReplicaScheduler {
   /** The replicas that run in the current or next turn. */
   readonly scheduled = new Set<Replica>();
-  readonly requestTurn: () => void;
+  /** The storage engine's progress counters, as of the start of the last turn. */
+  progress: StorageProgress;
+  /** Set by `requestNetworkFlush`, and cleared by the event loop once it has flushed. */
+  needsNetworkFlush = false;
+  #isTurnRequested = false;
+  #isStopped = false;
+  #runTurn: (() => void) | undefined;
+  readonly #clock: Clock;
+  readonly #busyPoller: BusyPoller | undefined;
   readonly #quiescence: Quiescence;
   readonly #replicas = new Map<number, Replica>();
   /** Replicas with a WAL write or an apply in progress, and those that are blocked because the WAL's queue is full. */
@@ -36,26 +46,46 @@ export class Scheduler implements ReplicaScheduler {
   /** The replica whose entries became durable most recently. */
   #lastWritten: Replica | undefined;
 
-  constructor(quiescence: Quiescence, requestTurn: () => void) {
+  constructor(quiescence: Quiescence, clock: Clock, busyPoller: BusyPoller | undefined, progress: StorageProgress) {
+    this.progress = progress;
     this.#quiescence = quiescence;
-    this.requestTurn = requestTurn;
+    this.#clock = clock;
+    this.#busyPoller = busyPoller;
   }
 
+  start(runTurn: () => void): void {
+    this.#runTurn = runTurn;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
+  readonly requestTurn = (): void => {
+    if (this.#isTurnRequested || this.#isStopped) return;
+    this.#isTurnRequested = true;
+    this.#busyPoller?.endWait();
+    this.#clock.endOfTurn(() => {
+      this.#isTurnRequested = false;
+      if (!this.#isStopped) this.#runTurn?.();
+    });
+  };
+
+  /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
+  readonly requestNetworkFlush = (): void => {
+    this.needsNetworkFlush = true;
+    this.requestTurn();
+  };
+
   add(replica: Replica): void {
-    const { conf, raft } = replica;
     this.#replicas.set(replica.groupId, replica);
     this.#quiescence.unquiesce(replica); // registers the replica as active
     // If a split created this group, its parent makes no membership change until the group has committed an entry. For
     // any other group, `conf.parent` is zero, so the lookup below finds no parent.
-    const initialConfIndex = replica.confIndex;
-    const replicas = this.#replicas;
-    const pendingChild = {
-      get hasCommitted() {
-        // A replica is removed only by a membership change, so a removed child has also committed an entry.
-        return raft.commit > initialConfIndex || replicas.get(replica.groupId) !== replica;
-      },
-    };
-    replicas.get(conf.parent)?.splits.onChildCreated(pendingChild);
+    const { groupId, conf, confIndex } = replica;
+    // A replica is removed only by a membership change, so a removed child has also committed an entry.
+    this.find(conf.parent)?.onChildCreated(() => replica.commitIndex > confIndex || this.find(groupId) !== replica);
   }
 
   remove(replica: Replica): void {
@@ -109,11 +139,12 @@ export class Scheduler implements ReplicaScheduler {
    * Schedules the replicas whose storage operations have completed, and passes `progress` to all scheduled replicas.
    */
   onProgress(progress: StorageProgress): void {
+    this.progress = progress;
     for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
     for (const replica of this.scheduled) {
-      const { durableIndex } = replica.raft;
+      const { durableIndex } = replica;
       replica.onProgress(progress);
-      if (replica.raft.durableIndex > durableIndex) this.#lastWritten = replica;
+      if (replica.durableIndex > durableIndex) this.#lastWritten = replica;
     }
   }
 
@@ -153,8 +184,8 @@ export class Scheduler implements ReplicaScheduler {
   }
 
   /** True if any replica of this turn waits for the disk or for a quorum. */
-  get awaitsDiskOrQuorum(): boolean {
-    for (const replica of this.scheduled) if (!replica.pendingWrites.isEmpty || replica.raft.awaitsQuorum) return true;
+  get #awaitsDiskOrQuorum(): boolean {
+    for (const replica of this.scheduled) if (replica.awaitsDiskOrQuorum) return true;
     return false;
   }
 
@@ -162,11 +193,13 @@ export class Scheduler implements ReplicaScheduler {
    * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
    */
   endTurn(): void {
+    // Spin briefly instead of sleeping. The next event is a response from the disk or a peer, or else a new request.
+    if (!this.#isTurnRequested) this.#busyPoller?.beginWait(this.#awaitsDiskOrQuorum ? 'response' : 'request');
     for (const replica of this.scheduled) {
       replica.endTurn();
       if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);
       else this.#awaitingStorage.delete(replica);
-      if (!replica.proposals.isEmpty) this.#awaitingGroupCommit.add(replica);
+      if (replica.hasProposals) this.#awaitingGroupCommit.add(replica);
       this.#quiescence.afterTurn(replica);
     }
     this.scheduled.clear();
@@ -178,20 +211,20 @@ export class Scheduler implements ReplicaScheduler {
    * @param isAdmitted - False if the cluster has not accepted this node as a member. Its replicas' Raft clocks then
    *   stand still.
    */
-  tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
+  tick(now: number, afterPause: boolean, isAdmitted: boolean): void {
     for (const replica of this.#quiescence.activeReplicas) {
-      replica.tick(now, afterPause, progress, isAdmitted);
+      replica.tick(now, afterPause, this.progress, isAdmitted);
       this.scheduled.add(replica);
     }
-    this.#compactQuiescentLogs(now, progress);
+    this.#compactQuiescentLogs(now);
   }
 
-  #compactQuiescentLogs(now: number, progress: StorageProgress): void {
+  #compactQuiescentLogs(now: number): void {
     if (this.#quiescence.quiescentCount === 0) return;
     if (this.#compactionQueue.length === 0) this.#compactionQueue = [...this.#replicas.values()];
     for (const replica of this.#compactionQueue.splice(-COMPACTION_CHECKS_PER_TICK)) {
       if (!replica.isStopped && !this.#quiescence.activeReplicas.has(replica))
-        replica.compactQuiescentLog(now, progress);
+        replica.compactQuiescentLog(now, this.progress);
     }
   }
 }

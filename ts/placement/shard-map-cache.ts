@@ -187,3 +187,6 @@ export class ShardMapCache {
     return [...byStart.values()].sort((a, b) => (a.start < b.start ? -1 : 1));
   }
 }
+
+/** The cache without the members that change it. */
+export type ShardMapView = Readonly<Omit<ShardMapCache, 'digest' | 'merge' | 'onNodeReachable' | 'onNodeUnreachable'>>;

@@ -230,3 +230,8 @@ export function isDiverged({ verdict }: Pick<GroupConf, 'verdict'>, id: ReplicaI
 export function isRemoved({ members, nextId }: Pick<GroupConf, 'members' | 'nextId'>, id: ReplicaId): boolean {
   return id < nextId && !members.has(id);
 }
+
+/** Returns whether the configuration is joint, which means that it still lists the old (`outgoing`) voters. */
+export function isJoint({ members }: GroupConf): boolean {
+  return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
+}

@@ -1,7 +1,6 @@
 import type { RaftConfig } from './config.js';
-import { VoteTally, voteRequests } from './election.js';
-import { HEALTH, type Health, type Message, type ReplicaId, type VoteRequest } from './messages.js';
-import type { VoteResult } from './quorum.js';
+import type { Configuration, VoteResult } from './configuration.js';
+import { HEALTH, type Health, type Message, type ReplicaId, type VoteReply, type VoteRequest } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 import type { Role } from './ready.js';
 
@@ -19,7 +18,9 @@ export class CandidateState {
   votingEnabled = true;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
-  #votes: VoteTally;
+  /** The configuration in which the latest round of vote requests started, and each voter's first response. */
+  #voteConf: Configuration;
+  readonly #votes = new Map<ReplicaId, boolean>();
   #electionElapsed = 0; // Ticks since the last leader message, granted vote or role change.
   #randomizedTimeout = 0;
   // The latest pre-vote request that was ignored because the leader seemed alive.
@@ -28,7 +29,7 @@ export class CandidateState {
   constructor(config: RaftConfig, log: RaftLog) {
     this.#config = config;
     this.#log = log;
-    this.#votes = new VoteTally(log.confs.current);
+    this.#voteConf = log.confs.current;
     this.resetElectionTimer();
   }
 
@@ -127,16 +128,20 @@ export class CandidateState {
 
   /** Discards the votes of the previous round, and returns a request for each other voter. */
   startVoteRound(type: VoteRequest['type'], term: number, isTransfer: boolean): VoteRequest[] {
-    this.#votes = new VoteTally(this.#log.confs.current);
-    return voteRequests(type, this.#log, this.#config.id, term, isTransfer);
+    const { confs, last: index, lastTerm: logTerm } = this.#log;
+    const from = this.#config.id;
+    this.#voteConf = confs.current;
+    this.#votes.clear();
+    const others = confs.current.allVoters.filter((id) => id !== from);
+    return others.map((to) => ({ type, from, to, term, index, logTerm, isTransfer }));
   }
 
   recordVote(from: ReplicaId, granted: boolean): void {
-    this.#votes.record(from, granted);
+    if (!this.#votes.has(from)) this.#votes.set(from, granted);
   }
 
   get voteResult(): VoteResult {
-    return this.#votes.result;
+    return this.#voteConf.voteResult((id) => this.#votes.get(id));
   }
 
   /**
@@ -149,5 +154,56 @@ export class CandidateState {
     const hasLiveLeader = role === 'leader' || (leader !== 0 && this.#electionElapsed < this.#config.electionTicks);
     if (hasLiveLeader && m.type === 'preVote') this.#ignoredPreVote = m;
     return hasLiveLeader;
+  }
+}
+
+export function voteReply(m: VoteRequest, term: number, granted: boolean): VoteReply {
+  return { type: m.type === 'vote' ? 'voteReply' : 'preVoteReply', from: m.to, to: m.from, term, granted };
+}
+
+/**
+ * Returns whether `m.term` is a term that the candidate has not entered yet, which the receiver must not adopt. That
+ * applies to pre-vote requests and grants. A pre-vote rejection carries the voter's actual term.
+ */
+export function hasProspectiveTerm(m: Message): boolean {
+  return m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted);
+}
+
+/** Returns the leader of `m.term` if the message type identifies it, and zero otherwise. */
+export function leaderImpliedBy(m: Message): ReplicaId {
+  return m.type === 'append' || m.type === 'heartbeat' || m.type === 'snapshot' ? m.from : 0;
+}
+
+/**
+ * Returns the rejection for a message from an earlier term. It carries `term`, so that a stale leader or candidate
+ * steps down. Returns null if the message needs no reply.
+ */
+export function replyToStaleTerm(m: Message, term: number): Message | null {
+  switch (m.type) {
+    case 'preVote':
+    case 'vote':
+      return voteReply(m, term, false);
+    case 'append':
+    case 'heartbeat':
+    case 'snapshot':
+      return {
+        type: 'appendReply',
+        from: m.to,
+        to: m.from,
+        term,
+        // The session is a number that a leader sends to each follower, and it ignores replies that do not echo it.
+        // Zero matches no session, so the receiver uses only the reply's term, not the fields below. Echoing
+        // `m.session` would be unsafe: the sender of `m` may lead the current term too, and session numbers restart in
+        // each term.
+        session: 0,
+        granted: false,
+        index: 0,
+        hintIndex: 0,
+        hintTerm: 0,
+        round: 0,
+        health: 'healthy',
+      };
+    default:
+      return null;
   }
 }

@@ -1,7 +1,6 @@
 import type { RaftConfig } from './config.js';
 import type { ReplicaId } from './messages.js';
-import type { Progress } from './progress.js';
-import type { ProgressTracker } from './progress-tracker.js';
+import type { Progress, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 
 /** The lag, in full-size appends, up to which a follower counts as caught up. */

@@ -1,6 +1,5 @@
 import { invariant } from './invariant.js';
 import type { ConfState, ReplicaId } from './messages.js';
-import { Majority, type VoteResult } from './quorum.js';
 
 /** The target of a configuration change. */
 export type Members = Pick<ConfState, 'voters' | 'learners'>;
@@ -93,4 +92,137 @@ export class Configuration implements ConfState {
 
 function sortedIds(ids: readonly ReplicaId[]): readonly ReplicaId[] {
   return Object.freeze([...ids].sort((a, b) => a - b));
+}
+
+export type VoteResult = 'won' | 'lost' | 'pending';
+
+/** Majority calculations for one set of voters. Raft's safety depends on any two majorities having a common member. */
+export class Majority {
+  readonly voters: readonly ReplicaId[];
+  readonly #sortBuffer: Float64Array; // Reused by `quorumValue`, so that acknowledgements allocate nothing.
+
+  constructor(voters: readonly ReplicaId[]) {
+    this.voters = [...voters].sort((a, b) => a - b);
+    this.#sortBuffer = new Float64Array(voters.length);
+    invariant(this.voters.length > 0, 'the set of voters must not be empty');
+  }
+
+  /** The smallest number of voters that is a majority. */
+  get quorumSize(): number {
+    return (this.voters.length >>> 1) + 1;
+  }
+
+  includes(id: ReplicaId): boolean {
+    return this.voters.includes(id);
+  }
+
+  /** Returns the highest value that a majority has reached. Uses insertion sort, because there are few voters. */
+  quorumValue(getValue: (id: ReplicaId) => number): number {
+    const sorted = this.#sortBuffer;
+    let count = 0;
+    for (const id of this.voters) {
+      const value = getValue(id);
+      let slot = count;
+      while (slot > 0 && (sorted[slot - 1] as number) > value) {
+        sorted[slot] = sorted[slot - 1] as number;
+        slot -= 1;
+      }
+      sorted[slot] = value;
+      count += 1;
+    }
+    return sorted[count - this.quorumSize] as number;
+  }
+
+  /**
+   * Returns the result of a vote, which is lost as soon as a majority is out of reach. `voteOf` returns undefined for a
+   * voter that has not responded.
+   */
+  voteResult(voteOf: (id: ReplicaId) => boolean | undefined): VoteResult {
+    let granted = 0;
+    let rejected = 0;
+    for (const id of this.voters) {
+      const vote = voteOf(id);
+      if (vote === true) granted += 1;
+      else if (vote === false) rejected += 1;
+    }
+    if (granted >= this.quorumSize) return 'won';
+    return rejected > this.voters.length - this.quorumSize ? 'lost' : 'pending';
+  }
+}
+
+interface ConfEntry {
+  /** The log index of the configuration entry. Zero for the initial configuration. */
+  readonly index: number;
+  readonly configuration: Configuration;
+}
+
+/**
+ * The configurations in a log. The latest one is in effect even before it is committed. If its entry is truncated, the
+ * previous one takes effect again.
+ */
+export class ConfigurationHistory {
+  /** In ascending order of index. The first one may already be compacted from the log. */
+  #entries: ConfEntry[];
+  #current: Configuration;
+
+  /** @param entries - Configurations in ascending order of index. The first one must be committed. */
+  constructor(entries: readonly (readonly [index: number, conf: ConfState])[]) {
+    this.#entries = entries.map(([index, conf]) => ({ index, configuration: new Configuration(conf) }));
+    this.#current = this.#last().configuration;
+  }
+
+  get current(): Configuration {
+    return this.#current;
+  }
+
+  /** The log index of the current configuration. */
+  get index(): number {
+    return this.#last().index;
+  }
+
+  /** The log index of the oldest configuration. That entry is committed, even if the local commit index is lower. */
+  get firstIndex(): number {
+    return this.#entries[0]?.index ?? 0;
+  }
+
+  /** Returns the configuration that is in effect at `index`. */
+  at(index: number): Configuration {
+    let found = this.#entries[0] as ConfEntry;
+    for (const entry of this.#entries) if (entry.index <= index) found = entry;
+    return found.configuration;
+  }
+
+  /** Returns the configuration in the entry at `index`, or undefined if that is not a configuration entry. */
+  recordedAt(index: number): Configuration | undefined {
+    return this.#entries.find((entry) => entry.index === index)?.configuration;
+  }
+
+  append(index: number, conf: ConfState): void {
+    invariant(index > this.index, 'configuration indexes must increase: new, latest', index, this.index);
+    this.#entries.push({ index, configuration: new Configuration(conf) });
+    this.#current = this.#last().configuration;
+  }
+
+  truncateAfter(index: number): void {
+    if (this.index <= index) return;
+    while (this.#entries.length > 1 && this.index > index) this.#entries.pop();
+    this.#current = this.#last().configuration;
+  }
+
+  /** Drops the configurations that were superseded at or before `index`. */
+  compactTo(index: number): void {
+    while ((this.#entries[1]?.index ?? Number.POSITIVE_INFINITY) <= index) this.#entries.shift();
+  }
+
+  /** Replaces the history with the configuration of an installed snapshot. */
+  restore(index: number, conf: ConfState): void {
+    this.#entries = [{ index, configuration: new Configuration(conf) }];
+    this.#current = this.#last().configuration;
+  }
+
+  #last(): ConfEntry {
+    const last = this.#entries.at(-1);
+    invariant(last !== undefined, 'the configuration history must not be empty');
+    return last;
+  }
 }

@@ -1,4 +1,4 @@
-import { FollowerTermState } from './follower-term.js';
+import { invariant } from './invariant.js';
 import type {
   Append,
   AppendReply,
@@ -7,29 +7,46 @@ import type {
   HeartbeatReply,
   LeaderMessage,
   ReplicaId,
+  SnapshotMessage,
   TimeoutNow,
 } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 import type { SnapshotPosition } from './ready.js';
-import { SnapshotInstall } from './snapshot-install.js';
 
 /**
- * The follower side of a replica, across terms. Handles appends, heartbeats and snapshots, and produces the replies.
- * The state that is reset in each term is in `FollowerTermState`.
+ * The follower side of a replica. Handles appends, heartbeats and snapshots, and produces the replies.
+ *
+ * Replies are built together with the Ready, so all appends of one event-loop turn share one acknowledgement. Entries
+ * that are still being written are acknowledged once they are durable.
+ *
+ * Every reply echoes two numbers from the leader's messages. The session lets the leader discard replies from before it
+ * reset this follower's progress. The read round confirms the leader for a batch of ReadIndex reads.
  */
 export class FollowerState {
   readonly #log: RaftLog;
   readonly #id: ReplicaId;
-  readonly #snapshotInstall = new SnapshotInstall();
-  #termState: FollowerTermState;
+  /** The snapshot that is being installed. A Ready requests the installation once the current term is durable. */
+  #install: { readonly snapshot: SnapshotPosition; isRequested: boolean } | null = null;
   #compactionLimit: number;
   /** The commit index in the last message from a leader. It exceeds the local one while this replica lags. */
   leaderCommit = 0;
 
+  // `enterTerm` resets the following fields.
+  #term: number;
+  #leader: ReplicaId = 0;
+  #session = 0;
+  /** The highest index up to which the log is known to match the leader of this term. */
+  #matchIndex: number;
+  #lastAcked = -1; // The last index acknowledged in this session, or -1 if none.
+  #ackPending = false;
+  #heartbeatReplyPending = false;
+  #readRound = 0;
+
   constructor(log: RaftLog, id: ReplicaId, term: number, compactionLimit: number) {
     this.#log = log;
     this.#id = id;
-    this.#termState = new FollowerTermState(log, id, term);
+    this.#term = term;
+    this.#matchIndex = log.commit;
     this.#compactionLimit = compactionLimit;
   }
 
@@ -46,7 +63,12 @@ export class FollowerState {
   }
 
   enterTerm(term: number): void {
-    this.#termState = new FollowerTermState(this.#log, this.#id, term);
+    this.#term = term;
+    this.#leader = 0;
+    this.#matchIndex = this.#log.commit;
+    this.#ackPending = false;
+    this.#heartbeatReplyPending = false;
+    this.#resetSession();
   }
 
   /**
@@ -54,18 +76,18 @@ export class FollowerState {
    * violation, or '' if there is none.
    */
   validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string {
-    const { leader, matchIndex } = this.#termState;
+    const leader = this.#leader;
     const inThisTerm = m.term === currentTerm;
     if (inThisTerm && leader !== 0 && leader !== m.from)
       return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
     return m.type === 'timeoutNow'
       ? ''
-      : validateLeaderMessage(m, this.#log, inThisTerm ? matchIndex : this.#log.commit);
+      : validateLeaderMessage(m, this.#log, inThisTerm ? this.#matchIndex : this.#log.commit);
   }
 
   /** Called when the connection to `id` breaks. */
   onUnreachable(id: ReplicaId): void {
-    if (id === this.#termState.leader) this.#termState.resetSession();
+    if (id === this.#leader) this.#resetSession();
   }
 
   /**
@@ -79,44 +101,230 @@ export class FollowerState {
     return rejection;
   }
 
+  // SAFETY: messages keep arriving while a snapshot replaces the log and the state machine.
+  // Claim:   whether a crash leaves the old state or the new one, no vote or acknowledgement becomes false and no
+  //          committed entry is lost.
+  // Why:     the log is unchanged until the end, so votes and acknowledgements are based on the old log, as if the
+  //          snapshot had not arrived. That is valid because the leader has not yet counted the snapshot for this
+  //          replica. The snapshot covers every acknowledgement of this term (`#onSnapshot`), and an
+  //          entry above it that was acknowledged in an earlier term can no longer be committed. The snapshot contains
+  //          only committed entries, so a new term does not cancel the installation.
+  // Assumes: during the installation, appends are treated as heartbeats, no entries are emitted to be applied, and the
+  //          replica does not campaign, because it could win with a log that is being dropped. The installation is
+  //          emitted only once the term is durable; otherwise a crash could leave a log whose last term exceeds the term
+  //          on disk.
+  // Tested:  transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts, after every step.
   /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
-    return this.#snapshotInstall.inProgress;
+    return this.#install !== null;
   }
 
   /** Returns whether the next Ready should request a snapshot installation. */
   hasPendingInstall(termDurable: boolean): boolean {
-    return this.#snapshotInstall.isPending(termDurable);
+    return this.#install?.isRequested === false && termDurable;
   }
 
   takeInstall(termDurable: boolean): SnapshotPosition | null {
-    return this.#snapshotInstall.take(termDurable);
+    if (this.#install === null || !this.hasPendingInstall(termDurable)) return null;
+    this.#install.isRequested = true;
+    return this.#install.snapshot;
   }
 
   onInstalled(index: number, conf: ConfState): void {
-    const { term } = this.#snapshotInstall.finish(index);
+    const { term } = this.#finishInstall(index);
     this.#log.restore(index, term, conf);
-    this.#termState.onRestored(index);
+    // The snapshot's last entry is committed, so it matches every later leader's log.
+    this.#matchIndex = Math.max(this.#matchIndex, index);
+    this.#ackPending = this.#leader !== 0;
   }
 
   onInstallFailed(index: number): void {
-    this.#snapshotInstall.finish(index);
+    this.#finishInstall(index);
+  }
+
+  /** Ends the installation, whether it succeeded or failed, and returns its snapshot. */
+  #finishInstall(index: number): SnapshotPosition {
+    invariant(this.#install?.isRequested === true, 'a finished installation must have been requested: index', index);
+    const { snapshot } = this.#install;
+    invariant(
+      snapshot.index === index,
+      'the finished snapshot must be the requested one: finished, requested',
+      index,
+      snapshot.index,
+    );
+    this.#install = null;
+    return snapshot;
   }
 
   /** Whether `takeReply` would return a reply. */
   get hasPendingReply(): boolean {
-    return this.#termState.hasPendingReply;
+    return this.#heartbeatReplyPending || this.#canAcknowledge();
   }
 
+  /**
+   * Returns the pending reply to the leader, or null. A read round is echoed without waiting for entries to be durable.
+   */
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
-    return this.#termState.takeReply(health);
+    if (!this.hasPendingReply) return null;
+    const isAck = this.#canAcknowledge();
+    const [from, to, term, session, round] = [this.#id, this.#leader, this.#term, this.#session, this.#readRound];
+    const index = this.#ackIndex();
+    this.#heartbeatReplyPending = false;
+    if (!isAck) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
+    this.#ackPending = this.#log.durable < this.#matchIndex;
+    this.#lastAcked = index;
+    const granted = true; // A successful reply has no conflict hint.
+    return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
   }
 
   #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
-    if (m.type === 'append' && !this.installing) return this.#termState.onAppend(m, health);
-    if (m.type !== 'snapshot' || this.installing) this.#termState.onHeartbeat(m);
-    else if (this.#termState.onSnapshot(m)) this.#snapshotInstall.begin(m.index, m.logTerm);
+    if (m.type === 'append' && !this.installing) return this.#onAppend(m, health);
+    if (m.type !== 'snapshot' || this.installing) this.#onHeartbeat(m);
+    else if (this.#onSnapshot(m))
+      this.#install = { snapshot: Object.freeze({ index: m.index, term: m.logTerm }), isRequested: false };
     return null;
+  }
+
+  /**
+   * Resets the session and read round that replies echo, after the connection to the leader broke. Both numbers
+   * otherwise only grow, so without a reset, one forged message with too high a number would make the leader discard
+   * every reply until the next term.
+   */
+  #resetSession(): void {
+    this.#session = 0;
+    this.#readRound = 0;
+    this.#lastAcked = -1;
+  }
+
+  // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log
+  // (safety rule 2 in docs/design-safety.md).
+  // Claim:   every entry that the leader counts for this replica is on this replica's disk and equals the leader's
+  //          entry.
+  // Why:     both conditions are needed. A suffix from an old term can be durable but wrong, and a matching entry may
+  //          not be written yet. `#matchIndex` starts at the commit index, which every later leader has by Leader
+  //          Completeness (Raft paper, §5.4.3). It advances only through committed snapshots, and through appends of
+  //          this term whose preceding entry matched (Log Matching).
+  // Assumes: `enterTerm` resets `#matchIndex`, and truncating the log lowers its durable index.
+  // Tested:  transcripts/follower-disk-slow.txt; safety-rules.test.ts (rule 2); random.test.ts, on every successful
+  //          append reply.
+  #ackIndex(): number {
+    return Math.min(this.#log.durable, this.#matchIndex);
+  }
+
+  /**
+   * Appends the entries of `m`. Returns a rejection if the log lacks the entry that precedes them, and null otherwise.
+   */
+  #onAppend(m: Append, health: Health): AppendReply | null {
+    this.#recordLeader(m);
+    const log = this.#log;
+    // Committed entries match every leader's log, so they need no comparison, even if they are compacted locally.
+    const matches = m.index <= log.commit || log.matchesTerm(m.index, m.logTerm);
+    if (!matches) return this.#reject(m, health);
+    invariant(
+      m.last === m.index + m.entries.length,
+      'an append must contain the entries in its index range: index, last, count',
+      m.index,
+      m.last,
+      m.entries.length,
+    );
+    log.appendFromLeader(m.entries, this.#matchIndex);
+    this.#matchIndex = Math.max(this.#matchIndex, m.last);
+    log.commitTo(Math.min(m.commit, this.#matchIndex));
+    this.#ackPending = true;
+    this.#recordReadRound(m);
+    return null;
+  }
+
+  // SAFETY: a snapshot replaces the log only if the log lacks the snapshot's last entry (Raft paper, §7; `raft.restore`
+  // in etcd-io/raft).
+  // Claim:   no committed entry is lost, and no entry is dropped that could still be committed after the snapshot.
+  // Why:     a snapshot at or below the commit index adds nothing. If the log contains the snapshot's last entry, it
+  //          also matches all earlier ones (Log Matching), so the log is kept and only the commit index advances.
+  //          Otherwise the log is shorter or has a conflicting entry at that index, and entries that follow a conflict
+  //          with a committed entry can never be committed. In that case every index acknowledged in this term is below
+  //          the snapshot's, because a matching log that reached that index would contain the snapshot's last entry.
+  // Tested:  transcripts/snapshot-old.txt, snapshot-matching-log.txt, snapshot-conflict.txt; snapshots.test.ts.
+  /** Returns true if the snapshot must be installed. Otherwise the log already covers it, and it is acknowledged. */
+  #onSnapshot(m: SnapshotMessage): boolean {
+    this.#recordLeader(m);
+    this.#recordReadRound(m);
+    const log = this.#log;
+    if (m.index > log.commit && !log.matchesTerm(m.index, m.logTerm)) {
+      invariant(
+        this.#matchIndex < m.index,
+        'a snapshot must not conflict with matched entries: match index, snapshot index',
+        this.#matchIndex,
+        m.index,
+      );
+      return true;
+    }
+    this.#matchIndex = Math.max(this.#matchIndex, m.index);
+    log.commitTo(m.index);
+    this.#ackPending = true;
+    return false;
+  }
+
+  /** Handles a heartbeat, which always gets a reply and is never rejected. */
+  #onHeartbeat(m: LeaderMessage): void {
+    this.#recordLeader(m);
+    this.#log.commitTo(Math.min(m.commit, this.#matchIndex));
+    this.#heartbeatReplyPending = true;
+    this.#readRound = Math.max(this.#readRound, m.round);
+  }
+
+  /**
+   * Returns whether an acknowledgement is owed and worth sending: all matched entries are durable, or more of them are
+   * than at the last acknowledgement.
+   */
+  #canAcknowledge(): boolean {
+    return this.#ackPending && (this.#log.durable >= this.#matchIndex || this.#ackIndex() > this.#lastAcked);
+  }
+
+  /** Schedules an immediate reply if `m` carries a new read round. */
+  #recordReadRound(m: LeaderMessage): void {
+    this.#heartbeatReplyPending ||= m.round > this.#readRound;
+    this.#readRound = Math.max(this.#readRound, m.round);
+  }
+
+  #recordLeader(m: LeaderMessage): void {
+    invariant(
+      this.#leader === 0 || this.#leader === m.from,
+      'at most one leader per term: known leader, sender, term',
+      this.#leader,
+      m.from,
+      m.term,
+    );
+    this.#leader = m.from;
+    if (m.session <= this.#session) return;
+    this.#session = m.session;
+    this.#lastAcked = -1;
+  }
+
+  /**
+   * Builds a rejection with a hint of where the logs may match, so that the leader need not back up one entry at a time
+   * (Raft paper, end of §5.3).
+   */
+  #reject(m: Append, health: Health): AppendReply {
+    const hintIndex = this.#log.findConflictByTerm(m.index, m.logTerm);
+    invariant(
+      hintIndex >= this.#log.commit,
+      'committed entries must match the leader: hint index, commit',
+      hintIndex,
+      this.#log.commit,
+    );
+    return {
+      type: 'appendReply',
+      from: this.#id,
+      to: m.from,
+      term: this.#term,
+      session: m.session,
+      granted: false,
+      index: m.index,
+      hintIndex,
+      hintTerm: this.#log.termAt(hintIndex),
+      round: Math.max(this.#readRound, m.round),
+      health,
+    };
   }
 }
 
@@ -128,7 +336,7 @@ const INDEX_MAX = 2 ** 50;
 // Why:     every condition that the handlers assert about a message is checked first, against the same log, and the
 //          multi-Raft layer steps only messages that pass. The assertions then catch only local bugs.
 // Assumes: the entries of an append are consecutive, and their terms neither decrease nor exceed the sender's term
-//          (ts/multiraft/log/inbound.ts).
+//          (ts/multiraft/log/log-tail.ts).
 // Tested:  test/raft/validate.test.ts, with arbitrary messages in arbitrary states; random.test.ts, where no valid
 //          message may be rejected.
 //

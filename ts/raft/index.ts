@@ -9,22 +9,22 @@
 // without a full path are in test/raft.
 //
 // - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
-// - ready.ts, ready-builder.ts: the output, and how it is collected.
+// - ready.ts: the output.
 // - hard-state.ts: the term and vote, and their durability.
 // - raft-log.ts: the log, as the index, term and size of each entry.
-// - candidate.ts, election.ts: the election timer and vote counting.
-// - leader.ts: commit, reads and messages to followers.
-// - progress.ts, progress-tracker.ts: the leader's view of each follower.
+// - candidate.ts: the election timer and vote counting.
+// - leader.ts: commit, reads, configuration changes and messages to followers.
+// - progress.ts: the leader's view of each follower.
 // - catch-up-limiter.ts, thrifty.ts: delaying messages to followers that the quorum does not need.
-// - follower.ts, follower-term.ts, snapshot-install.ts: validating and handling the leader's messages.
+// - follower.ts: validating and handling the leader's messages.
 // - read-only.ts: ReadIndex rounds.
 // - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.
-// - configuration.ts, configuration-history.ts, conf-change.ts: membership and joint consensus.
+// - configuration.ts: quorums, membership and joint consensus.
 
-export type { ConfChangeRejection } from './conf-change.js';
 export type { InitialState, RaftConfig } from './config.js';
 export { Configuration, type Members } from './configuration.js';
 export { InvariantError } from './invariant.js';
+export type { ConfChangeRejection } from './leader.js';
 export type {
   Append,
   AppendReply,

@@ -1,28 +1,34 @@
 import { CatchUpLimiter } from './catch-up-limiter.js';
 import { CheckQuorumTimer } from './check-quorum.js';
-import { type ConfChangeRejection, isCaughtUp, isRemoved, planConfChange, planLeaveJoint } from './conf-change.js';
 import type { RaftConfig } from './config.js';
-import type { Configuration, Members } from './configuration.js';
+import { type Configuration, Majority, type Members } from './configuration.js';
 import { invariant } from './invariant.js';
-import type {
-  Append,
-  AppendReply,
-  Health,
-  Heartbeat,
-  HeartbeatReply,
-  Message,
-  ReplicaId,
-  SnapshotMessage,
+import {
+  type Append,
+  type AppendReply,
+  EMPTY,
+  type Health,
+  type Heartbeat,
+  type HeartbeatReply,
+  type Message,
+  type ReplicaId,
+  type SnapshotMessage,
 } from './messages.js';
-import type { Progress, ProgressStatus } from './progress.js';
-import { ProgressTracker } from './progress-tracker.js';
+import { type Progress, type ProgressStatus, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
 import type { ProposeResult, SnapshotPosition } from './ready.js';
 import { ThriftyReplication } from './thrifty.js';
 import { LeadershipTransfer } from './transfer.js';
 
-export const EMPTY: readonly never[] = Object.freeze([]);
+/**
+ * The reason why a configuration change cannot start.
+ *
+ * - pending: the previous change is incomplete, or the leader has not yet committed an entry in its term. Retry later.
+ * - behind: a new voter is not a learner yet, or has not caught up. Retry later.
+ * - no-quorum: fewer than a majority of the target voters are reachable.
+ */
+export type ConfChangeRejection = 'pending' | 'behind' | 'no-quorum';
 
 /**
  * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
@@ -43,7 +49,6 @@ export class LeaderState {
   readonly #checkQuorum: CheckQuorumTimer;
   readonly #transfer: LeadershipTransfer;
   readonly #followers: ProgressTracker;
-  readonly #sender: ReplicationSender;
   readonly #thrifty: ThriftyReplication;
   #compactionLimit: number;
   #snapshotRequests: ReplicaId[] = []; // Followers to list in the next `Ready.needSnapshot`.
@@ -73,7 +78,6 @@ export class LeaderState {
     this.#compactionLimit = compactionLimit;
     this.#followers = new ProgressTracker(config, log);
     this.#catchUpLimiter = new CatchUpLimiter(config, log, this.#followers);
-    this.#sender = new ReplicationSender(config.id, term, log, reads, this.#catchUpLimiter);
     this.#thrifty = new ThriftyReplication(log, reads, this.#followers);
     this.#confUncommitted = log.confs.index > log.commit;
     this.#checkQuorum = new CheckQuorumTimer(config.electionTicks);
@@ -130,7 +134,8 @@ export class LeaderState {
 
   /** Returns whether a follower is reachable and close to the end of the log. */
   isCaughtUp(id: ReplicaId): boolean {
-    return isCaughtUp(this.#followers.get(id), this.#catchUpLimiter);
+    const follower = this.#followers.get(id);
+    return follower?.state === 'replicate' && follower.reachable && !this.#catchUpLimiter.isFarBehind(follower.match);
   }
 
   /** The target of the leadership transfer in progress, or zero if there is none. */
@@ -152,7 +157,7 @@ export class LeaderState {
     requiredId: ReplicaId = 0,
   ): boolean {
     if (this.#transfer.transferee !== 0) return true;
-    const to = this.chooseTransferee(worstHealth, ignoreBackoff, requiredId);
+    const to = this.#chooseTransferee(worstHealth, ignoreBackoff, requiredId);
     if (to === 0) return false;
     this.#transfer.begin(to, leaderHealth === 'stalled');
     this.#mayHaveMessages = true;
@@ -160,7 +165,7 @@ export class LeaderState {
   }
 
   /** Returns the follower that `transferLeadership` would choose, or zero if there is none. */
-  chooseTransferee(worstHealth: Health, ignoreBackoff: boolean, requiredId: ReplicaId): ReplicaId {
+  #chooseTransferee(worstHealth: Health, ignoreBackoff: boolean, requiredId: ReplicaId): ReplicaId {
     if (!ignoreBackoff && !this.#transfer.backoffElapsed) return 0;
     const { voters } = this.#log.confs.current;
     const isEligible = (follower: Progress) =>
@@ -197,22 +202,34 @@ export class LeaderState {
     return { index };
   }
 
+  // SAFETY: a leader starts a change only if no other is in progress, and only after it has committed an entry in its
+  // own term. This is Ongaro's 2015 correction to §4.1 of the Raft thesis; without it, two leaders can each commit a
+  // change that the other has never seen.
+  // Claim:   a leader that starts a change has every committed configuration, and changes never overlap.
+  // Why:     once an entry of its own term is committed, the leader's commit index covers all earlier commits. If the
+  //          latest configuration in its log is committed and not joint, no newer one can be committed elsewhere.
+  // Tested:  transcripts/members-rejected-changes.txt, members-new-leader.txt; test/kv/membership.test.ts
   /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
   planConfChange(target: Members): Configuration | ConfChangeRejection {
     const { hasCommittedInTerm } = this;
-    const context = {
-      id: this.#config.id,
-      log: this.#log,
-      followers: this.#followers,
-      catchUpLimiter: this.#catchUpLimiter,
-      hasCommittedInTerm,
+    const { confs, commit } = this.#log;
+    if (!hasCommittedInTerm || confs.index > commit || confs.current.isJoint) return 'pending';
+    const newVoters = target.voters.filter((voter) => !confs.current.voters.includes(voter));
+    if (!newVoters.every((voter) => this.isCaughtUp(voter))) return 'behind';
+    // `reachable` is initially true, so also require that the follower has responded to this leader.
+    const isReachable = (voter: ReplicaId) => {
+      const follower = this.#followers.get(voter);
+      return voter === this.#config.id || (follower?.reachable === true && follower.positionKnown);
     };
-    return planConfChange(context, target);
+    if (new Majority(target.voters).voteResult(isReachable) !== 'won') return 'no-quorum';
+    return confs.current.transitionTo(target);
   }
 
   /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
   planLeaveJoint(): Configuration | null {
-    return this.hasCommittedInTerm ? planLeaveJoint(this.#log) : null;
+    if (!this.hasCommittedInTerm) return null;
+    const { confs, commit } = this.#log;
+    return confs.current.isJoint && confs.index <= commit ? confs.current.leaveJoint() : null;
   }
 
   /** Appends a configuration entry, which takes effect immediately. Returns its index. */
@@ -226,7 +243,8 @@ export class LeaderState {
 
   /** Whether the latest configuration is committed and does not have this leader as a voter. */
   get isRemoved(): boolean {
-    return isRemoved(this.#log, this.#config.id);
+    const { confs, commit } = this.#log;
+    return confs.index <= commit && !confs.current.isVoter(this.#config.id);
   }
 
   /** Called after entries were appended, became durable or were compacted. */
@@ -396,7 +414,7 @@ export class LeaderState {
     const mayDefer = this.#thrifty.beginSend() && isSteady && this.#config.isThrifty?.() === true;
     for (const follower of this.#followers) {
       if (mayDefer && this.#thrifty.tryDefer(follower)) continue;
-      if (this.#sender.sendTo(follower, this.#compactionLimit, send)) this.#snapshotRequests.push(follower.id);
+      if (this.#sendTo(follower, send)) this.#snapshotRequests.push(follower.id);
     }
     const transferee = this.#followers.get(this.#transfer.transferee);
     if (transferee === undefined || !this.#transfer.takeTimeoutNow(transferee, this.#log)) return;
@@ -467,56 +485,37 @@ export class LeaderState {
 
   readonly #ackedRoundOf = (id: ReplicaId): number =>
     id === this.#config.id ? this.#reads.round : (this.#followers.get(id)?.ackedRound ?? 0);
-}
 
-/** Builds a leader's append, snapshot and heartbeat messages from each follower's progress. */
-class ReplicationSender {
-  readonly #id: ReplicaId;
-  readonly #term: number;
-  readonly #log: RaftLog;
-  readonly #reads: ReadIndexQueue;
-  readonly #catchUpLimiter: CatchUpLimiter;
+  // ---- Messages to followers
 
-  constructor(id: ReplicaId, term: number, log: RaftLog, reads: ReadIndexQueue, catchUpLimiter: CatchUpLimiter) {
-    this.#id = id;
-    this.#term = term;
-    this.#log = log;
-    this.#reads = reads;
-    this.#catchUpLimiter = catchUpLimiter;
-  }
-
-  /**
-   * Sends all messages that are due for the follower. Returns true if a snapshot should now be requested for it.
-   *
-   * @param compactionLimit - The index up to which the follower may compact its log.
-   */
-  sendTo(follower: Progress, compactionLimit: number, send: (m: Message) => void): boolean {
+  /** Sends all messages that are due for the follower. Returns true if a snapshot should now be requested for it. */
+  #sendTo(follower: Progress, send: (m: Message) => void): boolean {
     const log = this.#log;
     if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.becomeSnapshot();
     const needsSnapshot = log.applied >= follower.forcedSnapshotIndex && follower.takeSnapshotRequest();
     const snapshot = follower.takeSnapshotToSend();
-    if (snapshot !== null) send(this.#buildSnapshot(follower, compactionLimit, snapshot));
+    if (snapshot !== null) send(this.#buildSnapshot(follower, snapshot));
     while (follower.shouldSendAppend(log.last)) {
       const bytesMax = this.#catchUpLimiter.allowedBytes(follower);
       if (bytesMax === 0) break;
-      send(this.#buildAppend(follower, compactionLimit, bytesMax));
+      send(this.#buildAppend(follower, bytesMax));
     }
     const needsRound = this.#reads.round > follower.sentRound;
     if (follower.heartbeatDue || needsRound || follower.needsCommitUpdate(log.commit)) {
       if (follower.heartbeatDue) follower.onHeartbeatSent();
-      send(this.#buildHeartbeat(follower, compactionLimit));
+      send(this.#buildHeartbeat(follower));
     }
     return needsSnapshot;
   }
 
-  #buildAppend(follower: Progress, compactionLimit: number, bytesMax: number): Append {
+  #buildAppend(follower: Progress, bytesMax: number): Append {
     const index = follower.next - 1;
     const last = follower.sendsEmptyAppend ? index : this.#log.lastIndexWithin(index, bytesMax);
     const logTerm = this.#log.termAt(index);
     const bytes = this.#log.bytesBetween(index, last);
     this.#catchUpLimiter.onSent(follower, index, bytes);
     follower.onAppendSent(last, bytes);
-    const { from, to, term, session, commit, round } = this.#buildHeartbeat(follower, compactionLimit);
+    const { from, to, term, session, commit, compactionLimit, round } = this.#buildHeartbeat(follower);
     return {
       type: 'append',
       from,
@@ -533,8 +532,8 @@ class ReplicationSender {
     };
   }
 
-  #buildSnapshot(follower: Progress, compactionLimit: number, snapshot: SnapshotPosition): SnapshotMessage {
-    const { from, to, term, session, commit, round } = this.#buildHeartbeat(follower, compactionLimit);
+  #buildSnapshot(follower: Progress, snapshot: SnapshotPosition): SnapshotMessage {
+    const { from, to, term, session, commit, compactionLimit, round } = this.#buildHeartbeat(follower);
     const { index, term: logTerm } = snapshot;
     return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
   }
@@ -543,12 +542,13 @@ class ReplicationSender {
    * Builds a heartbeat, whose fields the other messages reuse, and records its commit index and ReadIndex round as
    * sent.
    */
-  #buildHeartbeat(follower: Progress, compactionLimit: number): Heartbeat {
+  #buildHeartbeat(follower: Progress): Heartbeat {
     const { commit } = this.#log;
     const { round } = this.#reads;
     const { id: to, session } = follower;
     follower.onCommitSent(commit);
     follower.sentRound = round;
-    return { type: 'heartbeat', from: this.#id, to, term: this.#term, session, commit, compactionLimit, round };
+    const { term, compactionLimit } = this;
+    return { type: 'heartbeat', from: this.#config.id, to, term, session, commit, compactionLimit, round };
   }
 }

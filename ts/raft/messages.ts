@@ -145,3 +145,6 @@ export interface HeartbeatReply extends Envelope {
 }
 
 export type Message = VoteRequest | VoteReply | LeaderMessage | TimeoutNow | AppendReply | HeartbeatReply;
+
+/** The shared empty list, so that an output without items allocates nothing. */
+export const EMPTY: readonly never[] = Object.freeze([]);

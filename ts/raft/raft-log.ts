@@ -1,5 +1,5 @@
 import type { InitialState } from './config.js';
-import { ConfigurationHistory } from './configuration-history.js';
+import { ConfigurationHistory } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { ConfState, Entry } from './messages.js';
 

@@ -1,18 +1,24 @@
-import { CandidateState } from './candidate.js';
-import type { ConfChangeRejection } from './conf-change.js';
+import { CandidateState, hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './candidate.js';
 import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
 import type { Configuration, Members } from './configuration.js';
-import { hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './election.js';
 import { FollowerState } from './follower.js';
 import { HardStateTracker } from './hard-state.js';
 import { invariant, unreachable } from './invariant.js';
-import { EMPTY, LeaderState } from './leader.js';
-import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
+import { type ConfChangeRejection, LeaderState } from './leader.js';
+import {
+  type ConfState,
+  EMPTY,
+  type Entry,
+  type Health,
+  type LeaderMessage,
+  type Message,
+  type ReplicaId,
+  type VoteRequest,
+} from './messages.js';
 import type { ProgressStatus } from './progress.js';
 import { RaftLog } from './raft-log.js';
 import { ReadIndexQueue } from './read-only.js';
 import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
-import { Outbox, ReadyBuilder } from './ready-builder.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`: the protocol without I/O, clock or randomness.
@@ -36,7 +42,9 @@ export class RaftNode {
   #leaderState: LeaderState | null = null;
   readonly #reads = new ReadIndexQueue();
   readonly #outbox = new Outbox();
-  readonly #readyBuilder: ReadyBuilder;
+  #applyUpTo: number; // The highest `Ready.applyUpTo` so far.
+  /** The no-op entry that was appended on winning an election, until a Ready takes it. */
+  #noopEntry: Entry | null = null;
   #role: Role = 'follower';
   #leader: ReplicaId = 0;
   #lastLeaderTerm = 0; // The last term in which this replica was the leader.
@@ -54,14 +62,7 @@ export class RaftNode {
     this.#config = config;
     this.#hardState = new HardStateTracker(initial.hardState);
     this.#followerState = new FollowerState(this.#log, this.id, this.term, initial.compactedIndex);
-    const deps = {
-      log,
-      hardStateTracker: this.#hardState,
-      followerState: this.#followerState,
-      reads: this.#reads,
-      outbox: this.#outbox,
-    };
-    this.#readyBuilder = new ReadyBuilder(deps, initial.appliedIndex);
+    this.#applyUpTo = initial.appliedIndex;
   }
 
   // ---- State
@@ -292,7 +293,7 @@ export class RaftNode {
   /** Reports that the snapshot in `Ready.install` was installed durably. `conf` is the snapshot's configuration. */
   onInstalled(index: number, conf: ConfState): void {
     this.#followerState.onInstalled(index, conf);
-    this.#readyBuilder.onSnapshotInstalled(index);
+    this.#applyUpTo = index;
   }
 
   /**
@@ -306,13 +307,63 @@ export class RaftNode {
 
   /** Returns whether `ready()` may have work for the caller. This check is cheap. */
   hasReady(): boolean {
-    return this.#readyBuilder.hasReady(this.#leaderState);
+    return (
+      !this.#outbox.isEmpty ||
+      this.#hardState.hasUnemittedChange ||
+      this.#log.emitted < this.#log.last ||
+      this.#applyUpTo < this.#applicableIndex() ||
+      this.#reads.hasResults ||
+      this.#followerState.hasPendingInstall(this.#hardState.durable) ||
+      (this.#leaderState?.mayHaveMessages ?? this.#followerState.hasPendingReply)
+    );
   }
 
-  /** Returns the pending work. Replication messages are built here, so that all inputs of a turn share them. */
+  /** Takes the pending work. Replication messages are built here, so that all inputs of a turn share them. */
   ready(): Ready {
     this.#stepDownIfRemoved();
-    return this.#readyBuilder.build(this.#leaderState, this.#candidateState.reportedHealth);
+    this.#queueMessages();
+    const append = this.#log.takeUnemitted();
+    const hardState = this.#hardState.takeHardState(append.length > 0, this.#log.applicable);
+    const messages = this.#outbox.take(this.#hardState.durable);
+    this.#applyUpTo = this.#applicableIndex();
+    return {
+      hardState,
+      append,
+      noopEntry: this.#takeNoopEntry(),
+      persist: hardState === null && append.length === 0 ? null : this.#hardState.persistMarker(this.#log),
+      sendNow: messages.now,
+      sendWhenDurable: messages.whenDurable,
+      applyUpTo: this.#applyUpTo,
+      reads: this.#reads.takeConfirmed(),
+      readsLost: this.#reads.takeLost(),
+      needSnapshot: this.#leaderState?.takeSnapshotRequests() ?? EMPTY,
+      install: this.#followerState.takeInstall(this.#hardState.durable),
+    };
+  }
+
+  /** Returns the highest index that may be applied. It does not advance while a snapshot is being installed. */
+  #applicableIndex(): number {
+    return this.#followerState.installing ? this.#applyUpTo : this.#log.applicable;
+  }
+
+  #queueMessages(): void {
+    if (this.#leaderState !== null) {
+      invariant(
+        this.#hardState.durable,
+        'a leader must not send before its term is durable: term',
+        this.#hardState.term,
+      );
+      this.#leaderState.sendMessages((m) => this.#outbox.sendNow(m));
+      return;
+    }
+    const reply = this.#followerState.takeReply(this.#candidateState.reportedHealth);
+    if (reply !== null) this.#outbox.sendWhenDurable(reply);
+  }
+
+  #takeNoopEntry(): Entry | null {
+    const noopEntry = this.#noopEntry;
+    this.#noopEntry = null;
+    return noopEntry !== null && this.#log.matchesTerm(noopEntry.index, noopEntry.term) ? noopEntry : null;
   }
 
   // ---- Leader operations, which have no effect on a non-leader
@@ -584,7 +635,7 @@ export class RaftNode {
     // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
     // (Raft paper, §5.4.2 and §8).
     const bytes = this.#config.noopEntryBytes;
-    this.#readyBuilder.noopEntry = { index: this.#log.append(term, bytes), term, bytes };
+    this.#noopEntry = { index: this.#log.append(term, bytes), term, bytes };
     this.#leaderState.onLogChanged();
   }
 
@@ -654,5 +705,47 @@ export class RaftNode {
     if (voteResult !== 'won') return;
     if (this.#role === 'preCandidate') this.#becomeCandidate(/* isTransfer */ false);
     else this.#becomeLeader();
+  }
+}
+
+/** The maximum number of held messages. Further ones are dropped, so that repeated requests cannot exhaust memory. */
+const HELD_MESSAGES_MAX = 1_024;
+
+/**
+ * The messages that are queued for the next Ready.
+ *
+ * A message that depends on the term or vote is held until the hard state is durable. If the term changes before a
+ * Ready takes the message, it is dropped, which is safe because the network may drop messages too.
+ */
+class Outbox {
+  #immediate: Message[] = [];
+  #held: Message[] = [];
+
+  get isEmpty(): boolean {
+    return this.#immediate.length === 0 && this.#held.length === 0;
+  }
+
+  /** Queues a message that remains valid even if the pending hard state is lost in a crash. */
+  sendNow(m: Message): void {
+    this.#immediate.push(m);
+  }
+
+  /** Queues a message that must not be sent before the current term and vote are durable. */
+  sendWhenDurable(m: Message): void {
+    if (this.#held.length < HELD_MESSAGES_MAX) this.#held.push(m);
+  }
+
+  dropHeld(): void {
+    if (this.#held.length > 0) this.#held = [];
+  }
+
+  /** Removes all messages, and splits them into those that can be sent now and those that must wait for the disk. */
+  take(hardStateDurable: boolean): { now: readonly Message[]; whenDurable: readonly Message[] } {
+    if (hardStateDurable) for (const m of this.#held) this.#immediate.push(m);
+    const now = this.#immediate.length === 0 ? EMPTY : this.#immediate;
+    const whenDurable = hardStateDurable || this.#held.length === 0 ? EMPTY : this.#held;
+    if (this.#immediate.length > 0) this.#immediate = [];
+    if (this.#held.length > 0) this.#held = [];
+    return { now, whenDurable };
   }
 }

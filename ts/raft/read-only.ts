@@ -1,3 +1,4 @@
+import { EMPTY } from './messages.js';
 import type { ReadState } from './ready.js';
 
 interface ReadRound {
@@ -5,8 +6,6 @@ interface ReadRound {
   readonly index: number;
   readonly contexts: readonly number[];
 }
-
-const EMPTY: readonly never[] = Object.freeze([]);
 
 /**
  * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). Reads are confirmed in

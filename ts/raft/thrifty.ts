@@ -1,5 +1,4 @@
-import type { Progress } from './progress.js';
-import type { ProgressTracker } from './progress-tracker.js';
+import type { Progress, ProgressTracker } from './progress.js';
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
 

@@ -31,7 +31,7 @@ function simulateFullQueuesTo({ sim: { hub } }: ShardedHarness, node: number): (
 
 /** Returns the node among `candidates` that leads `group`, or 0 if there is none. */
 function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids): number {
-  return candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
+  return candidates.find((id) => sim.node(id).multiRaft?.find(group)?.role === 'leader') ?? 0;
 }
 
 /**
@@ -54,7 +54,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const groupIds = (): number[] =>
     sim.ids.flatMap((node) => sim.node(node).multiRaft?.replicas.map((replica) => replica.groupId) ?? []);
   const lastIndex = (): number =>
-    Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
+    Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.lastIndex ?? 0));
   const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
   const split = cluster.split(`${digit}5`);
   await harness.runUntil(() => lastIndex() > lastIndexBefore, 'the shard leader to append the split entry');
@@ -94,7 +94,7 @@ test('a node learns of the shards that were created while it waited for its reco
   await harness.crash(rolledBack, crashedNode);
   node.rollBack(); // Restore the old copy. The node must then hear from a set of peers, its recovery quorum.
   // The node's warning for the operator, or '' if it has none.
-  const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
+  const problem = (): string => sim.node(rolledBack).multiRaft?.cluster.problem ?? '';
   await harness.start(rolledBack);
   await harness.runUntil(() => problem() !== '', 'the node to detect the rollback');
   const { shards } = await harness.fetchShards();

@@ -104,7 +104,7 @@ test('a cross-shard snapshot is retried if a shard leader is deposed after its p
   dropRaftMessages(harness, 2);
   for (const id of [1, 3]) {
     const replica = replicaOn(harness.sim, id, shard);
-    replica?.raft.onUnreachable(replica.raft.leader); // Starts an election without waiting for the timeout.
+    replica?.inspect().raft.onUnreachable(replica.leader); // Starts an election without waiting for the timeout.
     replica?.schedule();
   }
   await harness.runFor(100);
@@ -126,7 +126,7 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
   await harness.runFor(10);
   dropRaftMessages(harness, 1);
   const replica = replicaOn(harness.sim, 2, shard);
-  assert.ok(replica?.raft.transferLeadershipTo(replicaOnNode(replica.conf, 1)));
+  assert.ok(replica?.inspect().raft.transferLeadershipTo(replicaOnNode(replica.conf, 1)));
   replica?.schedule();
   await harness.runUntilDone(put);
   await harness.runUntilDone(kv.put('3', 'effect'));

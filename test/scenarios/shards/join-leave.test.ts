@@ -44,7 +44,7 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
   const remaining = [3, 4, 5, 6];
   const compacted = remaining
     .flatMap((id) => harness.sim.node(id).multiRaft?.replicas ?? [])
-    .filter(({ raft }) => raft.firstIndex > 1);
+    .filter((replica) => replica.status().firstIndex > 1);
   assert.ok(compacted.length > 10, `only ${compacted.length} logs were compacted`);
   await harness.crash(...remaining);
   await harness.start(...remaining);

@@ -29,7 +29,7 @@ test('when a restarted node catches up, all shards of a leader node share one ra
   const limits = { catchUpBytesPerSecondMax: 256 * KiB, appendBytesMax: 128 * KiB };
   await using harness = await ShardedHarness.open({ seed: 4801, nodes: 3, splits: '123456789', options: { limits } });
   const logBytesOf = (id: number): number =>
-    harness.sim.node(id).multiRaft?.replicas.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
+    harness.sim.node(id).multiRaft?.replicas.reduce((sum, replica) => sum + replica.inspect().raft.logBytes, 0) ?? 0;
   await harness.crash(3);
   for (let i = 0; i < 40; i++)
     for (const key of DIGIT_KEYS) await harness.runUntilDone(harness.client.put(key, new Uint8Array(10 * KiB)));
@@ -47,8 +47,8 @@ test('the snapshot of an idle shard is deleted after it has been unused for a mi
   assert.ok(multiRaft);
   await harness.runUntilDone(multiRaft.compact());
   await harness.runFor(30_000);
-  assert.notEqual(multiRaft.snapshotsOf(2)?.latest, null);
-  await harness.runUntil(() => multiRaft.snapshotsOf(2)?.latest === null, 'the snapshot to be deleted', 40_000);
+  assert.notEqual(multiRaft.find(2)?.snapshots?.latest, null);
+  await harness.runUntil(() => multiRaft.find(2)?.snapshots?.latest === null, 'the snapshot to be deleted', 40_000);
 });
 
 test('a call that fails validation does not make the client treat a healthy shard as unresponsive', async () => {

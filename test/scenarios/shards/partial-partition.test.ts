@@ -18,8 +18,8 @@ const options = { timeoutMs: 20_000 };
 function leaderships({ sim }: ShardedHarness): string[] {
   const descriptions = sim.ids.flatMap((id) =>
     (sim.node(id).multiRaft?.replicas ?? [])
-      .filter(({ raft }) => raft.role === 'leader')
-      .map((replica) => `group ${replica.groupId}, term ${replica.raft.term}: node ${id}`),
+      .filter(({ role }) => role === 'leader')
+      .map((replica) => `group ${replica.groupId}, term ${replica.term}: node ${id}`),
   );
   return descriptions.sort();
 }
@@ -123,7 +123,7 @@ test('in an unsharded store, a follower that cannot reach the leader catches up 
   partitionPair(harness, leader, follower);
   await harness.runUntilDone(textKv.put('k', 'x'));
   // `metaReplica` is a node's replica of group 1.
-  const commitAt = (id: number): number => sim.node(id).multiRaft?.metaReplica.raft.commit ?? 0;
+  const commitAt = (id: number): number => sim.node(id).multiRaft?.metaReplica.inspect().raft.commit ?? 0;
   const commit = commitAt(leader);
   await harness.runUntil(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
 });
@@ -169,7 +169,7 @@ test('a node that missed a membership change does not cause a false report of a 
   await harness.runFor(10_000);
   // Nodes tell each other how many peers they cannot reach. The leader must not conclude that it misses more than
   // others.
-  assert.equal(sim.node(sim.leader()).multiRaft?.hasBrokenLink(sim.leader()), false);
+  assert.equal(sim.node(sim.leader()).multiRaft?.cluster.hasBrokenLink(sim.leader()), false);
 });
 
 test('in a partial partition, leadership moves to the third node even if its disk stalled earlier', async () => {
@@ -220,7 +220,7 @@ test('a rejected leadership transfer appends nothing to the log', async () => {
   await harness.runUntilDone(harness.textKv.put('k', 'x', { ttlMs: 1e8 }));
   const crashedNode = (sim.leader() % 3) + 1;
   await harness.crash(crashedNode);
-  const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaReplica.raft.lastIndex ?? 0;
+  const lastIndex = (): number => sim.node(sim.leader()).multiRaft?.metaReplica.lastIndex ?? 0;
   const before = lastIndex();
   // Requests a leadership transfer to the crashed node.
   await assert.rejects(harness.runUntilDone(harness.cluster.lead(crashedNode, { timeoutMs: 1_000 })));

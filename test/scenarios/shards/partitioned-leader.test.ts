@@ -7,7 +7,7 @@ test('clients switch away from a partitioned former leader quickly, even with a 
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '369' });
   const { sim, textKv } = harness;
   const leaderOf = (group: number, candidates = sim.ids): number =>
-    candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
+    candidates.find((id) => sim.node(id).multiRaft?.find(group)?.role === 'leader') ?? 0;
   const { shards } = await harness.fetchShards();
   // Pick a shard whose leader is not also the leader of the cluster's metadata group.
   const shard = shards.find(({ id }) => leaderOf(id) !== sim.leader());

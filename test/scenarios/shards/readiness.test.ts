@@ -15,11 +15,11 @@ function delayDataTo({ sim }: ShardedHarness, node: number): void {
 
 async function assertReadyOnlyWithData(harness: ShardedHarness, id: number): Promise<void> {
   await harness.runUntil(() => isReady(harness, id), `node ${id} to be ready`, 20_000);
-  for (const { groupId, applier } of harness.sim.node(id).multiRaft?.replicas ?? []) {
+  for (const { groupId, appliedIndex } of harness.sim.node(id).multiRaft?.replicas ?? []) {
     const leader = harness.sim.node(id).multiRaft?.shardMap.find(groupId)?.leader || harness.sim.leader();
-    const leaderApplied = harness.sim.node(leader).multiRaft?.find(groupId)?.applier.applied ?? 0;
+    const leaderApplied = harness.sim.node(leader).multiRaft?.find(groupId)?.appliedIndex ?? 0;
     // The addition of a node commits up to two more entries while the node catches up.
-    assert.ok(applier.applied >= leaderApplied - 2, `group ${groupId}: ${applier.applied} of ${leaderApplied}`);
+    assert.ok(appliedIndex >= leaderApplied - 2, `group ${groupId}: ${appliedIndex} of ${leaderApplied}`);
   }
 }
 

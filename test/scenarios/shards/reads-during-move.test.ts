@@ -43,7 +43,7 @@ async function createFixture(seed: number): Promise<Fixture> {
   const [shard] = (await harness.fetchShards()).shards;
   assert.ok(shard !== undefined);
   const { id: group, nodes } = shard;
-  const isLeader = (id: number): boolean => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader';
+  const isLeader = (id: number): boolean => sim.node(id).multiRaft?.find(group)?.role === 'leader';
   const nonMember = sim.ids.find((id) => !nodes.includes(id)) ?? 0;
   return { harness, group, nodes, nonMember, leader: () => sim.ids.find(isLeader) ?? 0 };
 }
@@ -121,7 +121,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     for (const other of others) sim.hub.disconnect(oldLeader, other);
     sim.hub.partition([oldLeader], others);
     await harness.runUntil(
-      () => others.some((id) => sim.node(id).multiRaft?.find(fixture.group)?.raft.role === 'leader'),
+      () => others.some((id) => sim.node(id).multiRaft?.find(fixture.group)?.role === 'leader'),
       'a new leader',
     );
     await harness.runUntilDone(harness.cluster.move(fixture.group, others, { force: true }));

@@ -7,8 +7,8 @@ import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 function leaderships({ sim }: ShardedHarness): { node: number; group: number; term: number }[] {
   return sim.ids.flatMap((node) =>
     (sim.node(node).multiRaft?.replicas ?? [])
-      .filter(({ raft }) => raft.role === 'leader')
-      .map(({ groupId, raft }) => ({ node, group: groupId, term: raft.term })),
+      .filter(({ role }) => role === 'leader')
+      .map(({ groupId, term }) => ({ node, group: groupId, term })),
   );
 }
 

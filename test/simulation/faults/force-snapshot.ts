@@ -8,7 +8,7 @@ export const forceSnapshot: Fault = (sim) => {
   if (leaders.length === 0) return null;
   const leader = sim.prng.pick(leaders);
   const follower = sim.prng.pick([...leader.conf.members.keys()]);
-  if (follower === leader.raft.id || !leader.forceSnapshot(follower)) return null;
-  sim.schedule(drawFaultDuration(sim), () => leader.raft.cancelForcedSnapshot(follower));
+  if (follower === leader.inspect().raft.id || !leader.forceSnapshot(follower)) return null;
+  sim.schedule(drawFaultDuration(sim), () => leader.inspect().raft.cancelForcedSnapshot(follower));
   return `the leader of group ${leader.groupId} forces a snapshot on replica ${follower}`;
 };

@@ -19,8 +19,8 @@ export class IndexOrder implements Invariant {
 
   afterEvent({ id, runningReplica }: TrackedReplica): void {
     if (runningReplica === null) return;
-    const { firstIndex, commit, lastIndex } = runningReplica.raft;
-    const { applied, target } = runningReplica.applier;
+    const { firstIndex, commit, lastIndex } = runningReplica.inspect().raft;
+    const { applied, target } = runningReplica.inspect().applier;
     if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
     const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;
     this.#context.fail('IndexOrder', `the indexes of replica ${id} are out of order: ${indexes}`);

@@ -37,7 +37,7 @@ export class LogRepairComplete implements Invariant {
       requiredIndex === undefined ||
       lostImage === null ||
       multiRaft === null ||
-      multiRaft.isRepairingLog ||
+      multiRaft.cluster.isRepairingLog ||
       hasUndetectedRollback
     )
       return;

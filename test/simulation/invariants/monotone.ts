@@ -25,9 +25,9 @@ export class Monotone implements Invariant {
 
   afterEvent({ id, runningReplica }: TrackedReplica): void {
     if (runningReplica === null) return;
-    const { raft } = runningReplica;
+    const { raft } = runningReplica.inspect();
     const { term, commit, firstIndex } = raft;
-    const { applied } = runningReplica.applier;
+    const { applied } = runningReplica.inspect().applier;
     const previous = this.#previous.get(raft);
     if (previous === undefined) {
       this.#previous.set(raft, { term, commit, applied, firstIndex });

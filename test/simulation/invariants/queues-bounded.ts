@@ -23,7 +23,7 @@ export class QueuesBounded implements Invariant {
     // Skip a replica that is not running.
     if (kvNode === null || raft === null || multiRaft === null) return;
     const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = kvNode.service.gauges;
-    const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.progress;
+    const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.cluster.progress;
     const measured = [
       ['proposals in flight', proposalsInFlight, limits.proposalFramesMax],
       // The gauge sums two queues that each have this limit: reads that wait for a read index, and reads that wait for

@@ -18,7 +18,7 @@ export class StateMachineSafety implements Invariant {
 
   afterEvent({ id, runningReplica, image }: TrackedReplica): void {
     if (runningReplica === null) return;
-    const { applier } = runningReplica;
+    const { applier } = runningReplica.inspect();
     const from = this.#checkedIndex.get(applier) ?? 0;
     const to = Math.max(applier.target, applier.applied);
     if (to <= from) return;

@@ -8,7 +8,7 @@ export function hasPendingVoteMove(cluster: Cluster, { replaceAfterMs, safetyMs 
   const leader = cluster.leader();
   const multiRaft = leader === 0 ? null : cluster.node(leader).multiRaft;
   if (multiRaft === null) return true;
-  const { raft } = multiRaft.metaReplica;
+  const { raft } = multiRaft.metaReplica.inspect();
   const { voters, learners } = raft.conf;
   const nodeOf = (id: number) => cluster.nodes.find((node) => node.id === id);
   const isUp = (id: number): boolean => nodeOf(id)?.running === true;
@@ -18,7 +18,7 @@ export function hasPendingVoteMove(cluster: Cluster, { replaceAfterMs, safetyMs 
     nodeOf(id)?.repairing === false &&
     (id === leader || raft.isCaughtUp(id)) &&
     raft.healthOf(id) === 'healthy' &&
-    !multiRaft.hasBrokenLink(id);
+    !multiRaft.cluster.hasBrokenLink(id);
   const spares = learners.filter((id) => isHealthy(id) && nodeOf(id)?.labels.vote !== 'never');
   if (spares.length === 0 || !isHealthy(leader)) return false;
   if (!voters.every(isHealthy)) return !voters.every(isUp) && replaceAfterMs < safetyMs;

@@ -139,7 +139,7 @@ export class RaftHarness implements AsyncDisposable {
   raft(id: number): RaftNode {
     const peerEvents = this.#endpoints.get(id)?.handler;
     assert.ok(this.isUp(id) && peerEvents, `node ${id} is not running`);
-    return ((peerEvents as PeerEvents).eventLoop as MultiRaft).metaReplica.raft;
+    return ((peerEvents as PeerEvents).localNode as MultiRaft).metaReplica.inspect().raft;
   }
 
   disconnect(...ids: readonly number[]): void {

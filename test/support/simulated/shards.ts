@@ -43,9 +43,9 @@ export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Rep
 export function pauseApply(sim: Simulation, nodeId: number, groupId: number): () => void {
   const replica = replicaOn(sim, nodeId, groupId);
   assert.ok(replica !== undefined);
-  replica.applier.pause();
+  replica.inspect().applier.pause();
   return () => {
-    replica.applier.resume();
+    replica.inspect().applier.resume();
     // Have the node process the replica again, so that it applies the waiting entries.
     replica.schedule();
   };

@@ -6,6 +6,7 @@ import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js'
 import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
+import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
@@ -64,11 +65,11 @@ export class PlacementHandler {
   readonly #controller: PlacementController;
   #drainingNodes: readonly DrainingNode[] = [];
 
-  constructor(deps: PlacementHandlerDeps, segmentBytes: number) {
+  constructor(deps: PlacementHandlerDeps, shardMap: ShardMapCache, segmentBytes: number) {
     const { cluster, logger, stateMachine, client, turns } = deps;
     this.#deps = deps;
     this.#controller = new PlacementController({
-      shardMap: cluster.shardMap,
+      shardMap,
       systemKeys: new SystemKeyClient(client),
       metaGroupId: cluster.metaGroupId,
       metaGroupConf: () => cluster.membership.conf,

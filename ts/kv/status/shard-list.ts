@@ -1,7 +1,7 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 
@@ -17,7 +17,7 @@ const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.len
  * Returns the shards in this node's shard map (its cache of all shards' key ranges, members and leaders), and their
  * total number. A very long list is truncated.
  */
-export function listShards(shardMap: ShardMapCache): {
+export function listShards(shardMap: ShardMapView): {
   readonly shards: readonly ShardStatus[];
   readonly shardCount: number;
 } {

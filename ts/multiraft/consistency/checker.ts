@@ -169,7 +169,7 @@ export class ConsistencyChecker {
     const nowUnixMs = unixMs();
     const [next] = [...scheduler.all]
       .filter((replica) => replica.isEstablishedLeader && !replica.isDiverged && !this.#operations.has(replica.groupId))
-      .filter(({ raft }) => raft.blockingFullDisks.length === 0) // otherwise the verdict could not commit
+      .filter((replica) => replica.blockingFullDisks.length === 0) // otherwise the verdict could not commit
       .map((replica) => ({
         replica,
         ageMs: checkAgeMs(replica.conf.verdict, nowUnixMs),

@@ -115,7 +115,7 @@ export class LocalTasks {
   #awaitIndex(task: Task): void {
     const { group, index, isUrgent } = task.request;
     // The applier stops only for the duration of the callback.
-    task.replica.applier.stopAt(index, () => {
+    task.replica.stopApplyingAt(index, () => {
       task.state = 'digesting';
       if (this.#options.snapshots.startDigest(group) !== index) {
         this.#finish(task, { problem: 'the replica was catching up, and skipped the index of the check' });
@@ -173,7 +173,7 @@ export class LocalTasks {
 
   #release(task: Task): void {
     if (task.state === 'waiting') {
-      task.replica.applier.cancelStop();
+      task.replica.cancelApplyStop();
       if (!task.replica.isStopped) this.#options.scheduler.scheduleQuietly(task.replica);
     } else if (task.state === 'digesting') this.#options.snapshots.stopDigest(task.request.group);
     task.state = 'finished';

@@ -81,11 +81,11 @@ export class Procedure {
   /** Returns undefined if the group has changed during the check. */
   *#tryCheck(): Steps<ShardCheck | undefined> {
     const replica = this.#replica;
-    const { conf, confIndex, groupId: shard, splits } = replica;
+    const { conf, confIndex, groupId: shard } = replica;
     // No member can have applied more than the leader's log, and the request arrives before any later entry. So each
     // member can still stop at this index, and the check needs no log entry.
-    const { lastIndex: index, conf: raftConf } = replica.raft;
-    const isCurrent = (): boolean => replica.confIndex === confIndex && !splits.hasSplitAfter(index);
+    const { lastIndex: index, latestConf: raftConf } = replica;
+    const isCurrent = (): boolean => replica.confIndex === confIndex && !replica.hasSplitAfter(index);
     const startedAtMs = Math.max(1, Math.floor(this.#options.unixMs())); // zero means "never"
     const members = [...new Set([...conf.members.keys()].map((id) => replicaOnNode(conf, nodeOf(id))))];
     const tasks = yield* this.#runTasks('digest', members, index, isCurrent);
@@ -118,7 +118,7 @@ export class Procedure {
       isWanted = false;
     }
     // The verdict is broadcast once it is applied. Wait for that, so that the status agrees with the check's result.
-    for (const { applier, confIndex } = this.#replica; applier.applied < confIndex; yield) this.#replica.applyNow();
+    for (const { confIndex } = this.#replica; this.#replica.appliedIndex < confIndex; yield) this.#replica.applyNow();
     return isRecorded === true;
   }
 
@@ -135,8 +135,8 @@ export class Procedure {
    * @throws EraftError
    */
   *rebuild(node: number, from: number | undefined): Steps<ShardCheck> {
-    const { conf, groupId: shard, raft } = this.#replica;
-    const [member, leader] = [replicaOnNode(conf, node), nodeOf(raft.id)];
+    const { conf, groupId: shard } = this.#replica;
+    const [member, leader] = [replicaOnNode(conf, node), nodeOf(this.#replica.replicaId)];
     if (member === 0) throw new EraftError('ERAFT_BAD_REQUEST', `node ${node} has no replica of shard ${shard}`);
     if (from === node) throw rebuildError(shard, node, 'a replica cannot be rebuilt from itself');
     if (from !== undefined && from !== leader)
@@ -162,25 +162,26 @@ export class Procedure {
   /** Sends the member a snapshot, and waits until it is installed. The member acknowledges no entries until then. */
   *#replaceState(member: ReplicaId): Steps<void> {
     const { clock, isConnected } = this.#options;
-    const { raft, groupId: shard } = this.#replica;
+    const { groupId: shard } = this.#replica;
     const node = nodeOf(member);
     const noQuorum = (): EraftError =>
       rebuildError(shard, node, 'the shard has no quorum without it. Start the other nodes of the shard, or add one');
-    if (raft.conf.voteResult((id) => id !== member && isConnected(nodeOf(id))) !== 'won') throw noQuorum();
+    if (this.#replica.latestConf.voteResult((id) => id !== member && isConnected(nodeOf(id))) !== 'won')
+      throw noQuorum();
     while (!this.#replica.forceSnapshot(member)) yield;
     try {
-      const index = raft.forcedSnapshotIndex(member);
-      let lastProgress = { commit: raft.commit, at: clock.now() };
-      while (!raft.hasAcknowledged(member, index)) {
-        if (raft.commit > lastProgress.commit || raft.commit === raft.lastIndex)
-          lastProgress = { commit: raft.commit, at: clock.now() };
+      const index = this.#replica.forcedSnapshotIndex(member);
+      let lastProgress = { commit: this.#replica.commitIndex, at: clock.now() };
+      while (!this.#replica.hasAcknowledged(member, index)) {
+        if (this.#replica.commitIndex > lastProgress.commit || this.#replica.commitIndex === this.#replica.lastIndex)
+          lastProgress = { commit: this.#replica.commitIndex, at: clock.now() };
         if (clock.now() - lastProgress.at > COMMIT_WAIT_MS_MAX) throw noQuorum();
-        if (!isConnected(node) || raft.forcedSnapshotIndex(member) !== index)
+        if (!isConnected(node) || this.#replica.forcedSnapshotIndex(member) !== index)
           throw rebuildError(shard, node, 'the node has disconnected or left the shard');
         yield;
       }
     } finally {
-      raft.cancelForcedSnapshot(member);
+      this.#replica.cancelForcedSnapshot(member);
     }
   }
 
@@ -192,9 +193,9 @@ export class Procedure {
     isWanted: () => boolean,
   ): Steps<readonly RemoteTask[]> {
     const { clock, isConnected, sendRequest, nextTaskId } = this.#options;
-    const { groupId: group, raft } = this.#replica;
+    const { groupId: group, term } = this.#replica;
     const id = nextTaskId();
-    const request = { type: 'replicaTask', group, term: raft.term, id, task, index, isUrgent: this.#isUrgent } as const;
+    const request = { type: 'replicaTask', group, term, id, task, index, isUrgent: this.#isUrgent } as const;
     this.#taskId = id;
     this.#tasks = members.map((member) => ({
       member,

@@ -15,6 +15,10 @@ const EXECUTION_LAG_MAX = 4;
  * so it is deferred to form large batches, which halve that cost. If no client waits, as on a follower, execution is
  * deferred too.
  *
+ * The division of work: this class holds the *policy* of one group, that is, up to which index to execute or apply, and
+ * when. Only this side knows the commit index, the waiting clients and the timers. native/core/src/engine/apply.rs holds
+ * the *mechanism* for all groups: it picks the thread, keeps log order and retries failed writes.
+ *
  * Only committed and locally durable entries may be applied (safety rule 4, docs/design-safety.md). The Raft core
  * enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.
  */
@@ -95,10 +99,15 @@ export class Applier {
    * log entries. The work per entry is limited, so this bounds the execution backlog.
    */
   get isBehind(): boolean {
-    if (this.#awaitedResultIndex === 0) return false;
+    return this.#pollExecution() > EXECUTION_LAG_MAX;
+  }
+
+  /** Returns the number of entries whose results are still awaited from the apply thread. */
+  #pollExecution(): number {
+    if (this.#awaitedResultIndex === 0) return 0;
     const lag = this.#awaitedResultIndex - this.#stateMachine.executedIndex(this.#groupId);
     if (lag <= 0) this.#awaitedResultIndex = 0;
-    return lag > EXECUTION_LAG_MAX;
+    return lag;
   }
 
   /** Allows entries up to `target` to be applied. `bytes` is the size of the entries appended since the last call. */
@@ -215,8 +224,7 @@ export class Applier {
 
   /** Reads the executed and applied indexes from the storage engine. Returns whether the applied index has advanced. */
   pollProgress(applyCount: number): boolean {
-    if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#groupId))
-      this.#awaitedResultIndex = 0;
+    this.#pollExecution();
     // With no batch of its own pending, a paused replica must not read the applied index: the storage engine may
     // already report that of the snapshot being installed.
     if (this.#paused && this.#pendingBatches.length === 0) return false;

@@ -3,7 +3,7 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { Storage, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
-import { compactionIndex, exceedsLogLimits, type LogUsage, type RetentionInput } from './retention.js';
+import { compactionIndex, exceedsLogLimits, type LogUsage } from './retention.js';
 
 /** The minimum time between requests for a RocksDB flush, across all replicas on this node. */
 const FLUSH_INTERVAL_MS = 1_000;
@@ -15,6 +15,9 @@ const CHECK_INTERVAL_MS = 250;
 
 /** `logBytes` is the size of the WAL on disk, and `flushCount` is the number of RocksDB flushes so far. */
 type DiskState = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
+
+/** Used while there is no `SnapshotManager`: no snapshot needs log entries kept, or the log's size limit raised. */
+const NO_SNAPSHOT_RETENTION = { retainAfterIndex: Number.POSITIVE_INFINITY, logLimitFactor: 1 };
 
 export interface LogCompactorOptions {
   readonly nodeId: number;
@@ -34,7 +37,6 @@ export interface LogCompactorOptions {
  */
 export class LogCompactor {
   readonly #options: LogCompactorOptions;
-  readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
   #requestedIndex = 0; // The applied index at the last call of `request`, or zero if no request is pending.
   /** The size of this replica's log, as last added to the node's totals in `logUsage`. */
   #bytes = 0;
@@ -43,16 +45,8 @@ export class LogCompactor {
   #lastCheckAt = Number.NEGATIVE_INFINITY;
   #lastFlushCount = -1; // the store's flush count at the last check
 
-  /**
-   * @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. They need the
-   *   entries after `retainAfterIndex`. To keep those, the log may grow to `logLimitFactor` times its limits.
-   */
-  constructor(
-    options: LogCompactorOptions,
-    snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>,
-  ) {
+  constructor(options: LogCompactorOptions) {
     this.#options = options;
-    this.#snapshotRetention = snapshotRetention;
     options.logUsage.groupCount += 1;
   }
 
@@ -64,8 +58,9 @@ export class LogCompactor {
   /**
    * Discards the prefix that `compactionIndex` allows, and asks the store to flush if that would allow more.
    * @param isQuiescent - True if the group is idle and has stopped ticking.
+   * @param snapshots - How much log to keep for followers that are receiving a snapshot. See `RetentionInput`.
    */
-  maybeCompact(now: number, disk: DiskState, isQuiescent: boolean): void {
+  maybeCompact(now: number, disk: DiskState, isQuiescent: boolean, snapshots = NO_SNAPSHOT_RETENTION): void {
     const { logBytes, diskFull } = disk;
     const { groupId, raft, applier, storage, limits, logUsage: nodeUsage } = this.#options;
     // `installing` is true while a snapshot is replacing the log.
@@ -80,7 +75,7 @@ export class LogCompactor {
     this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
     const flushedIndex = storage.stateMachine.flushedIndex(groupId);
     const isRequested = this.#requestedIndex > 0;
-    const { retainAfterIndex, logLimitFactor } = this.#snapshotRetention();
+    const { retainAfterIndex, logLimitFactor } = snapshots;
     const target = compactionIndex({
       raft,
       total: nodeUsage,

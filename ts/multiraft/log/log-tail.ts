@@ -1,10 +1,28 @@
-import type { Clock } from '../../base/clock.js';
-import type { Entry } from '../../raft/messages.js';
-import { type GroupRecovery, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
-import { LOG_TIME_STEP_MS_MAX, type LogEnd, REVISIONS_SKIPPED_MAX } from './inbound.js';
-import type { PendingRecord } from './proposals.js';
-import { type StagedRecord, StagingArea } from './staging.js';
+// The way of a *record* (an encoded log entry) into the WAL. The leader seals it, or a follower receives and validates
+// it. It is then staged until a `Ready` names its entry, submitted, and pending until the WAL reports it durable.
 
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
+import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
+import type { IncomingMessage } from '../../proto/peer-frames.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { Entry, Message, ReplicaId } from '../../raft/messages.js';
+import type { PersistMarker, Ready } from '../../raft/ready.js';
+import {
+  type GroupRecovery,
+  type LogStore,
+  RECORD_HEADER_BYTES,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
+  RECORD_KINDS,
+} from '../../storage/index.js';
+import type { ConfEntries } from '../membership/conf-entries.js';
+import type { SplitTracker } from '../shards/splits.js';
+import { type BufferPool, NO_BYTES, type PendingRecord, Slab } from './staging.js';
+
+/** The storage engine takes an array of hard states and their count. This array is passed when the count is zero. */
+const NO_HARD_STATE = new Float64Array(4);
 /** The revision of a group's first command. */
 const FIRST_REVISION = 1;
 
@@ -14,8 +32,17 @@ const FIRST_REVISION = 1;
  * clock that the leader stores in each record, and the revision, a number that increases with each command.
  */
 export class LogTail {
+  /** The number that the WAL assigned to this group's last submission. The WAL reports durability in these numbers. */
+  lastWalSeq = 0;
   /** This turn's records, which wait here to be submitted to the WAL. */
-  readonly stagingArea = new StagingArea();
+  readonly #stagingArea = new StagingArea();
+  readonly #inboundAppends: InboundAppends;
+  /** Tracks the log's membership configuration entries. */
+  readonly #confEntries: ConfEntries;
+  /** Tracks the log's shard split entries. */
+  readonly #splits: SplitTracker;
+  /** Group id, term, vote and commit index, in the layout that the storage engine expects. */
+  readonly #hardState = new Float64Array(4);
   readonly #log: LogStore;
   readonly #groupId: number;
   readonly #clock: LogClock;
@@ -25,7 +52,19 @@ export class LogTail {
   #revisionToExceed = 0;
 
   /** @param term - The term of the last entry in the log that was recovered from disk. */
-  constructor(log: LogStore, clock: Clock, { group, lastIndex, lastTime, nextRevision }: GroupRecovery, term: number) {
+  constructor(
+    log: LogStore,
+    clock: Clock,
+    bufferPool: BufferPool,
+    build: BuildInfo,
+    confEntries: ConfEntries,
+    splits: SplitTracker,
+    { group, lastIndex, lastTime, nextRevision }: GroupRecovery,
+    term: number,
+  ) {
+    this.#inboundAppends = new InboundAppends(log, this.#stagingArea, build, bufferPool);
+    this.#confEntries = confEntries;
+    this.#splits = splits;
     this.#log = log;
     this.#groupId = group;
     this.#clock = new LogClock(clock);
@@ -47,6 +86,8 @@ export class LogTail {
   resetTo(end: LogEnd): void {
     this.#end = end;
     this.#clock.start();
+    this.#splits.onLogTruncated(end.index);
+    this.#confEntries.clear();
   }
 
   /** Returns the log time for the next record. The caller must pass it to `seal`. */
@@ -63,7 +104,7 @@ export class LogTail {
   }
 
   /**
-   * Completes a record that this leader has created: writes its header and checksum, and keeps it in `stagingArea` for
+   * Completes a record that this leader has created: writes its header and checksum, and stages it for
    * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log. `kind` is one
    * of `RECORD_KINDS`.
    */
@@ -87,26 +128,62 @@ export class LogTail {
     );
     const nextRevision = firstRevision + commandCount;
     // `from` is the replica that sent the record. Zero means that it was created here.
-    this.stagingArea.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
+    this.#stagingArea.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
     this.#end = { index, term, time, nextRevision };
   }
 
+  /** Validates and stages the records of a peer's message. See `InboundAppends.accept`. */
+  receive(incoming: IncomingMessage, framePayload: Uint8Array, hasPrevEntry: boolean): Message {
+    return this.#inboundAppends.accept(incoming, framePayload, this.#end, hasPrevEntry);
+  }
+
+  /**
+   * Queues the write, without waiting for it to become durable. Returns false, and queues nothing, if the WAL's queue
+   * is full.
+   * @throws EraftError if the storage engine has failed.
+   */
+  submit({ persist, hardState, append }: Ready): boolean {
+    // `persist` is null if the `Ready` has nothing to write.
+    if (persist === null) return true;
+    // The Raft core's entries carry no bytes, so look up their encoded form (records).
+    const records = append.map((entry) => this.#find(entry));
+    if (hardState !== null) this.#hardState.set([this.#groupId, hardState.term, hardState.vote, hardState.commit]);
+    // The storage engine takes all records as one range of bytes.
+    const range = contiguous(records);
+    try {
+      const hardStates = hardState === null ? NO_HARD_STATE : this.#hardState;
+      const hardStateCount = hardState === null ? 0 : 1;
+      this.lastWalSeq = this.#log.submit(range.bytes, range.start, range.end, hardStates, hardStateCount);
+    } catch (error) {
+      if (EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') return false;
+      throw error;
+    }
+    for (const record of records) this.#onAppended(record);
+    return true;
+  }
+
+  /** Releases this turn's records. */
+  endTurn(): void {
+    this.#stagingArea.clear();
+    this.#inboundAppends.clear();
+  }
+
   /** Returns the record that was received or created for `entry` in this turn. */
-  find(entry: Entry): StagedRecord {
-    const staged = this.stagingArea.find(entry);
+  #find(entry: Entry): StagedRecord {
+    const staged = this.#stagingArea.find(entry);
     if (staged === undefined) throw new Error(`no record is staged for entry ${entry.index} of term ${entry.term}`);
     return staged;
   }
 
-  /**
-   * Called when a record, received or created here, was submitted to the WAL. Moves the end of the log to it. Returns
-   * its payload if it is a membership configuration, and null otherwise.
-   */
-  onAppended({ entry, kind, time, nextRevision, slab, start, end, from }: StagedRecord): Uint8Array | null {
+  /** Moves the end of the log to a record, received or created here, that was submitted to the WAL. */
+  #onAppended({ entry: { index, term }, kind, time, nextRevision, slab, start, end, from }: StagedRecord): void {
+    // An append replaces any entries from `index` on, and one of those may have been a shard split.
+    this.#splits.onLogTruncated(index - 1);
     if (from !== 0) this.#clock.start();
-    const { index, term } = entry;
     this.#end = { index, term, time, nextRevision };
-    return kind === RECORD_KINDS.conf ? slab.bytes.subarray(start + RECORD_HEADER_BYTES, end) : null;
+    const confPayload = kind === RECORD_KINDS.conf ? slab.bytes.subarray(start + RECORD_HEADER_BYTES, end) : null;
+    this.#confEntries.onAppended(index, confPayload);
+    if (kind === RECORD_KINDS.split) this.#splits.onSplitAppended(index);
   }
 }
 
@@ -145,5 +222,310 @@ export class LogClock {
 
   #elapsedMs(): number {
     return Math.max(0, Math.floor(this.#clock.now() - this.#countedUntil));
+  }
+}
+
+/** The location of one entry's record, and the header fields that the Raft core does not track. */
+export interface StagedRecord {
+  readonly entry: Entry;
+  readonly slab: Slab;
+  readonly start: number;
+  readonly end: number;
+  /** The type of the entry, such as a no-op or a configuration. One of `RECORD_KINDS`. */
+  readonly kind: number;
+  /** The log time: a clock that the leader stores in each record, in milliseconds. */
+  readonly time: number;
+  /**
+   * One more than the revision (sequence number) of the record's last command. The commands of later records have at
+   * least this revision.
+   */
+  readonly nextRevision: number;
+  /** The replica that sent the record, or zero if it was created here. */
+  readonly from: ReplicaId;
+  /** Another record of this turn with the same index. Set by `StagingArea`. */
+  nextAtSameIndex?: StagedRecord | undefined;
+}
+
+/**
+ * The records received or created in this turn, by index and term. The entries that the Raft core outputs for the WAL
+ * (in a `Ready`, as in etcd) carry no bytes, so their records are looked up here.
+ *
+ * Two records with the same index and term have the same bytes (the Log Matching property), so either may be returned.
+ * Records that the Raft core rejected are never looked up, and are dropped at the end of the turn.
+ */
+export class StagingArea {
+  #byIndex = new Map<number, StagedRecord>();
+
+  add(staged: StagedRecord): void {
+    const { index } = staged.entry;
+    staged.nextAtSameIndex = this.#byIndex.get(index);
+    this.#byIndex.set(index, staged);
+  }
+
+  find(entry: Entry): StagedRecord | undefined {
+    let staged = this.#byIndex.get(entry.index);
+    while (staged !== undefined && staged.entry.term !== entry.term) staged = staged.nextAtSameIndex;
+    return staged;
+  }
+
+  clear(): void {
+    // Use a new map, because V8 keeps the cleared entries of a long-lived `Map` alive (see ts/base/number-map.ts).
+    if (this.#byIndex.size > 0) this.#byIndex = new Map();
+  }
+}
+
+/** The bytes `[start, end)` of a buffer. */
+interface ByteRange {
+  readonly bytes: Uint8Array;
+  readonly start: number;
+  readonly end: number;
+}
+
+/** Returns the records as one contiguous range. Copies them only if they are not already adjacent in one slab. */
+function contiguous(records: readonly StagedRecord[]): ByteRange {
+  const first = records[0];
+  if (first === undefined) return { bytes: NO_BYTES, start: 0, end: 0 };
+  let end = first.start;
+  for (const { slab, start, end: recordEnd } of records) {
+    if (slab !== first.slab || start !== end) return concatenate(records);
+    end = recordEnd;
+  }
+  return { bytes: first.slab.bytes, start: first.start, end };
+}
+
+function concatenate(records: readonly StagedRecord[]): ByteRange {
+  const parts = records.map((record) => record.slab.bytes.subarray(record.start, record.end));
+  const bytes = Buffer.concat(parts);
+  return { bytes, start: 0, end: bytes.length };
+}
+
+/** The most that log time may advance from one record to the next. */
+export const LOG_TIME_STEP_MS_MAX = 60_000;
+
+const EMPTY = new Float64Array(0);
+const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
+/**
+ * The largest allowed gap between the revisions (command sequence numbers) of consecutive entries. Gaps have two
+ * causes. Restoring a cluster from a backup skips 2^32 revisions. A transaction across several shards makes each of
+ * them skip past the revisions of the others.
+ */
+export const REVISIONS_SKIPPED_MAX = 2 ** 33;
+/**
+ * The end of a log. `time` is the log time, a clock that the leader stores in each record. `nextRevision` is the
+ * revision (sequence number) that the next command receives. The next record must not have lower values.
+ */
+export interface LogEnd {
+  readonly index: number;
+  readonly term: number;
+  readonly time: number;
+  readonly nextRevision: number;
+}
+
+/**
+ * Handles the records of incoming appends. A record is the encoded form of a log entry, with a header and a checksum.
+ * This class copies the records into a buffer that lasts until the end of the event-loop turn, has the storage engine
+ * verify each one, and extracts the indexes, terms and sizes that the Raft core needs.
+ */
+export class InboundAppends {
+  /** The buffer that holds the records received in this turn. */
+  readonly #slab: Slab;
+  readonly #log: LogStore;
+  /** Indexes this turn's records by entry, because the Raft core's entries carry no bytes. */
+  readonly #stagingArea: StagingArea;
+  /** Describes this version of eraft, to detect configurations that need a newer one. */
+  readonly #build: BuildInfo;
+  /** The header fields that the storage engine has decoded: `RECORD_INFO_LENGTH` numbers per record. */
+  #recordInfo = EMPTY;
+
+  constructor(log: LogStore, stagingArea: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
+    this.#slab = new Slab(bufferPool);
+    this.#log = log;
+    this.#stagingArea = stagingArea;
+    this.#build = build;
+  }
+
+  /**
+   * Returns the message to pass to the Raft core. Fills in `entries`, which is the same array as the message's entries.
+   *
+   * @param framePayload - This message's records are its bytes `[start, end)`.
+   * @param logEnd - The end of the local log. Records that directly follow it must continue its time and revisions.
+   * @param hasPrevEntry - True if the local log has the entry that precedes the records.
+   * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
+   */
+  accept(
+    { message, entries, group, start, end }: IncomingMessage,
+    framePayload: Uint8Array,
+    logEnd: LogEnd,
+    hasPrevEntry: boolean,
+  ): Message {
+    if (message.type !== 'append' || message.last === message.index) return message;
+    const count = message.last - message.index;
+    if (count > (end - start) / RECORD_HEADER_BYTES)
+      throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
+    if (this.#recordInfo.length < count * RECORD_INFO_LENGTH)
+      this.#recordInfo = new Float64Array(2 * count * RECORD_INFO_LENGTH);
+    const offset = this.#slab.allocate(end - start);
+    this.#slab.bytes.set(framePayload.subarray(start, end), offset);
+    const validCount = this.#log.inspectRecords(
+      this.#slab.bytes,
+      offset,
+      this.#slab.used,
+      this.#recordInfo.subarray(0, count * RECORD_INFO_LENGTH),
+    );
+    if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
+    const { index, logTerm } = message;
+    // Each record must continue the time and revisions of its predecessor. Those of the first predecessor are known
+    // exactly only if it ends the log or arrived in this turn. Otherwise only bounds are known. The lookup is by index
+    // and term, so `bytes` is a placeholder.
+    const prevRecord =
+      index === logEnd.index && logTerm === logEnd.term
+        ? logEnd
+        : this.#stagingArea.find({ index, term: logTerm, bytes: 0 });
+    let prevLowerBound: LogEnd = {
+      index,
+      term: logTerm,
+      time: prevRecord?.time ?? 0,
+      nextRevision: prevRecord?.nextRevision ?? 0,
+    };
+    // If the preceding record is earlier in the local log, its time and revision are at most those of the log's end.
+    let prevUpperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : prevLowerBound;
+    let position = offset;
+    for (let i = 0; i < count; i++) {
+      const record = this.#validateRecord(i, group, message.term, prevLowerBound, prevUpperBound);
+      const { kind, bytes, time, nextRevision } = record;
+      const { index, term } = record;
+      const entry: Entry =
+        kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
+      entries.push(entry);
+      const end = position + bytes;
+      this.#stagingArea.add({
+        entry,
+        slab: this.#slab,
+        start: position,
+        end,
+        kind,
+        time,
+        nextRevision,
+        from: message.from,
+      });
+      position = end;
+      prevLowerBound = record;
+      prevUpperBound = record;
+    }
+    return message;
+  }
+
+  /**
+   * Validates inspected record `i` against its predecessor. The predecessor's time and revision are known to lie
+   * between those of `lowerBound` and `upperBound`; zero means that the bound is unknown.
+   */
+  #validateRecord(
+    i: number,
+    groupId: number,
+    leaderTerm: number,
+    lowerBound: LogEnd,
+    upperBound: LogEnd,
+  ): LogEnd & { kind: number; bytes: number } {
+    const field = (fieldOffset: number): number => this.#recordInfo[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
+    const record = {
+      index: field(RECORD_INFO.index),
+      term: field(RECORD_INFO.term),
+      time: field(RECORD_INFO.time),
+      nextRevision: field(RECORD_INFO.firstRevision) + field(RECORD_INFO.count),
+      kind: field(RECORD_INFO.kind),
+      bytes: field(RECORD_INFO.bytes),
+    };
+    const label = `record ${record.index} of term ${record.term}`;
+    if (field(RECORD_INFO.group) !== groupId)
+      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${groupId}`);
+    if (record.index !== lowerBound.index + 1) throw malformed(`${label} does not follow index ${lowerBound.index}`);
+    if (record.term < lowerBound.term || record.term > leaderTerm)
+      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${leaderTerm}`);
+    if (!KINDS.has(record.kind))
+      throw malformed(`${label} has kind ${record.kind}, which this version of eraft does not support`);
+    const { time, nextRevision } = upperBound;
+    if (record.time < lowerBound.time || (time > 0 && record.time - time > LOG_TIME_STEP_MS_MAX))
+      throw malformed(`${label} has log time ${record.time}, which cannot follow ${time}`);
+    const firstRevision = field(RECORD_INFO.firstRevision);
+    if (
+      firstRevision < lowerBound.nextRevision ||
+      (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)
+    )
+      throw malformed(`${label} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
+    return record;
+  }
+
+  /** Decodes a configuration on receipt, because an invalid one that got committed would fail every replica. */
+  #decodeConfEntry(index: number, term: number, start: number, bytes: number): Entry {
+    const payload = this.#slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
+    const conf = decodeGroupConf(payload);
+    const versionError = checkBuildNotTooOld(conf.level, this.#build);
+    if (versionError !== '') throw new EraftError('ERAFT_BAD_REQUEST', versionError);
+    return { index, term, bytes, conf: confStateOf(conf) };
+  }
+
+  clear(): void {
+    this.#slab.clear();
+  }
+}
+
+/**
+ * A write to the write-ahead log (WAL) that is not durable yet. An item without `persist` is *message-only*: it writes
+ * nothing, and only holds its messages back until the earlier writes are durable.
+ */
+export interface PendingWrite {
+  /**
+   * The sequence number that the WAL assigned to the write. For a message-only item, that of the last write before it.
+   */
+  readonly walSeq: number;
+  /** Passed to `RaftNode.onDurable` once the write is durable. Null for a message-only item. */
+  readonly persist: PersistMarker | null;
+  /** The Raft messages to send once the write is durable. */
+  readonly messages: readonly Message[];
+  readonly submittedAt: number;
+}
+
+/** At this queue length, new message-only items are dropped. This bounds memory while the disk is stalled. */
+const QUEUE_LENGTH_MAX = 4_096;
+
+/** A replica's WAL writes that are not durable yet, in submission order. */
+export class PendingWrites {
+  readonly #queue: PendingWrite[] = [];
+
+  get isEmpty(): boolean {
+    return this.#queue.length === 0;
+  }
+
+  /** True if no write is outstanding. Message-only items may still be queued. */
+  get allDurable(): boolean {
+    return this.#queue.every(({ persist }) => persist === null);
+  }
+
+  /** Returns how long the oldest write has been waiting for the disk, or zero if there is none. */
+  pendingMs(now: number): number {
+    const oldest = this.#queue.find(({ persist }) => persist !== null);
+    return oldest === undefined ? 0 : now - oldest.submittedAt;
+  }
+
+  add(write: PendingWrite): void {
+    const { persist, messages } = write;
+    if (persist !== null || (messages.length > 0 && this.#queue.length < QUEUE_LENGTH_MAX)) {
+      this.#queue.push(write);
+    } // otherwise the messages are dropped, which Raft tolerates
+  }
+
+  /** Returns whether `confirm(durableSeq)` would remove an item. */
+  hasCompleted(durableSeq: number): boolean {
+    return (this.#queue[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= durableSeq;
+  }
+
+  /** Given that the WAL is durable up to `durableSeq`, removes the completed items and calls `onDurable` for each. */
+  confirm(durableSeq: number, onDurable: (write: PendingWrite) => void): void {
+    for (;;) {
+      const first = this.#queue[0];
+      if (first === undefined || first.walSeq > durableSeq) return;
+      this.#queue.shift();
+      onDurable(first);
+    }
   }
 }

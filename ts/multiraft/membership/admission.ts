@@ -5,7 +5,7 @@ import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import type { DurablePosition, PeerHello } from '../../proto/peer-hello.js';
-import type { ReplicaId } from '../../raft/messages.js';
+import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { Storage } from '../../storage/index.js';
 import { tryParseHostPort } from '../../transport/address.js';
 import { validateHello } from '../../transport/handshake.js';
@@ -14,7 +14,6 @@ import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { PeerTable } from '../peers/peer-table.js';
 import { emptyRecovery } from '../raft-recovery.js';
 import type { Replica, ReplicaInit } from '../replica.js';
-import { MembershipChangeLogger } from './change-logger.js';
 import { Incarnations } from './incarnations.js';
 import { Membership, type MembershipState } from './membership.js';
 import { MembershipPersistence } from './persistence.js';
@@ -70,11 +69,11 @@ export class Admission {
   readonly membership: Membership;
   /** The local replica of the meta group. This class persists its configurations. */
   readonly metaReplica: Replica;
-  readonly peerTable: PeerTable;
+  readonly #peerTable: PeerTable;
   /** The address at which this node serves clients. */
   clientAddress: string;
   readonly #options: AdmissionOptions;
-  readonly repair: LogRepair;
+  readonly #repair: LogRepair;
   /** The addresses of connected nodes that joined after the latest configuration known here. */
   readonly #recentlyJoined = new Map<ReplicaId, string>();
   readonly #startedAt: number;
@@ -86,15 +85,13 @@ export class Admission {
   #duplicateNodeWarning = '';
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
-  readonly #changeLogger: MembershipChangeLogger;
   #listener: AdmissionListener | undefined;
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
     this.clientAddress = options.clientAddress;
     this.#startedAt = options.clock.now();
-    this.peerTable = options.peerTable;
-    this.#warnings = new MembershipWarnings(options.nodeId, options.logger);
+    this.#peerTable = options.peerTable;
     const { nodeId, initialCluster, metaGroupId, joined, storage, clock, build } = options;
     const recovered =
       storage.recoveredGroups().find(({ group }) => group === metaGroupId) ?? emptyRecovery(metaGroupId);
@@ -115,14 +112,14 @@ export class Admission {
     });
     this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId);
     this.#persistence = new MembershipPersistence({ metaGroupId, storage, clock, membership: this.membership });
-    this.#changeLogger = new MembershipChangeLogger(this.membership, options.logger);
+    this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
         event: 'log-damaged',
         node: nodeId,
         location: recovered.damaged.description,
       });
-    this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
+    this.#repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
     this.metaReplica = options.createReplica({
       groupId: metaGroupId,
       recovery: recovered,
@@ -139,7 +136,12 @@ export class Admission {
 
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
   get isRepairing(): boolean {
-    return this.repair.phase !== 'intact';
+    return this.#repair.phase !== 'intact';
+  }
+
+  /** True in the last phase of log repair. */
+  get isPersistingRepair(): boolean {
+    return this.#repair.phase === 'persisting';
   }
 
   /**
@@ -160,7 +162,7 @@ export class Admission {
     // peers' terms.
     return (
       (membershipState === 'member' || (membershipState === 'removed' && this.metaReplica.role === 'leader')) &&
-      !this.repair.isCollectingTerms
+      !this.#repair.isCollectingTerms
     );
   }
 
@@ -177,12 +179,12 @@ export class Admission {
   /** True if most of the other members refuse this node as a non-member. */
   get #isRejectedByPeers(): boolean {
     const others = this.membership.ids.filter((peer) => peer !== this.#options.nodeId);
-    return 2 * others.filter((peer) => this.peerTable.isRejectedBy(peer)).length > others.length;
+    return 2 * others.filter((peer) => this.#peerTable.isRejectedBy(peer)).length > others.length;
   }
 
   /** The most important membership warning for the operator, or an empty string. */
   get warning(): string {
-    return this.#warnings.mostImportant(this, this.#duplicateNodeWarning, this.#isRejectedByPeers);
+    return this.#warnings.mostImportant(this.#repair.problem, this.#duplicateNodeWarning, this.#isRejectedByPeers);
   }
 
   /**
@@ -190,7 +192,7 @@ export class Admission {
    * repair need not be durable yet.
    */
   get mayCampaign(): boolean {
-    return this.isParticipating && (this.repair.phase === 'intact' || this.repair.phase === 'persisting');
+    return this.isParticipating && (this.#repair.phase === 'intact' || this.#repair.phase === 'persisting');
   }
 
   // SAFETY: the cluster id.
@@ -217,7 +219,7 @@ export class Admission {
    */
   #onConfCommitted(correctedPeers: readonly ReplicaId[]): void {
     this.#persistence.saveMembers();
-    this.repair.onConfAdopted(this.membership.index);
+    this.#repair.onConfAdopted(this.membership.index);
     for (const id of correctedPeers) this.#options.network.disconnect(id);
     this.syncPeers();
     const { state: membershipState } = this.membership;
@@ -234,8 +236,8 @@ export class Admission {
    */
   syncPeers(): void {
     const { membership } = this;
-    const membersChanged = this.#changeLogger.logChanges();
-    for (const id of this.peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
+    const membersChanged = this.#warnings.logChanges();
+    for (const id of this.#peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
     const peers = new Map(membership.ids.map((id) => [id, membership.addressesOf(id)]));
     peers.delete(membership.id);
     for (const [id, address] of this.#recentlyJoined) {
@@ -257,7 +259,7 @@ export class Admission {
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
   #onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
     this.membership.adoptSnapshotConf(decodeGroupConf(bytes), index);
-    this.repair.onConfAdopted(index);
+    this.#repair.onConfAdopted(index);
     this.syncPeers();
     if (this.membership.onSaved(bytes)) this.#options.network.announce();
   }
@@ -340,19 +342,23 @@ export class Admission {
    * @param isPersisted - True if all state of the Raft core is durable.
    */
   advanceRepair(isPersisted: boolean): boolean {
-    const { repair } = this;
+    const repair = this.#repair;
     const { storage, logger, nodeId, metaGroupId, network } = this.#options;
     if (repair.phase === 'persisting' && isPersisted) {
       // The write that clears the suspicion of a rollback also stores the recovered incarnations, so they come first.
       this.#incarnations.markAllRecovered();
       if (!this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))) return false;
     }
-    if (!repair.advance(this.metaReplica.raft, isPersisted)) return false;
+    if (!repair.advance(this.metaReplica, isPersisted)) return false;
     if (repair.phase === 'intact') {
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', node: nodeId });
       network.announce();
     } else logger.info('log repair is in progress', { node: nodeId, phase: repair.phase });
     return true;
+  }
+
+  onMetaMessage(message: Message): void {
+    this.#repair.onMessage(message);
   }
 
   /** Builds this node's hello for peer `to`. */
@@ -378,7 +384,7 @@ export class Admission {
       knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableDirectoryIdOf(to)),
       confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
-      ...this.repair.helloFields(this.metaReplica.term),
+      ...this.#repair.helloFields(this.metaReplica.term),
       voters,
       outgoing,
       incarnation: this.#incarnations.current,
@@ -416,8 +422,8 @@ export class Admission {
     const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
     if (this.membership.directoryIdOf(peerHello.node) === undefined)
       this.#recentlyJoined.set(peerHello.node, peerAddress);
-    const { error: peerError } = this.peerTable.infoOf(peerHello.node);
-    this.peerTable.peers.set(peerHello.node, {
+    const { error: peerError } = this.#peerTable.infoOf(peerHello.node);
+    this.#peerTable.peers.set(peerHello.node, {
       clientAddress,
       peerAddress,
       directoryId,
@@ -427,7 +433,7 @@ export class Admission {
       error: peerError,
     });
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
-    const isTermNewlyKnown = this.repair.onHello(peerHello);
+    const isTermNewlyKnown = this.#repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
     if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
     if (isTermNewlyKnown || (rollbackReason === '' && this.#incarnations.needsNewHello(peerHello.node)))
@@ -449,7 +455,7 @@ export class Admission {
    * acknowledgements.
    */
   #suspectDataLoss(reason: string): void {
-    if (!this.repair.suspectDataLoss(reason)) return;
+    if (!this.#repair.suspectDataLoss(reason)) return;
     const { storage, logger, network, nodeId } = this.#options;
     storage.incarnations.setRollbackSuspected(reason);
     this.#listener?.onDataLossSuspected();
@@ -468,7 +474,7 @@ export class Admission {
   /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
   onPeerError(id: ReplicaId, peerError: PeerError | null): void {
     const wasRejected = this.#isRejectedByPeers;
-    this.peerTable.peers.set(id, { ...this.peerTable.infoOf(id), error: peerError });
+    this.#peerTable.peers.set(id, { ...this.#peerTable.infoOf(id), error: peerError });
     if (this.#isRejectedByPeers && !wasRejected)
       this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
     this.#updateDuplicateNodeState();
@@ -504,7 +510,7 @@ export class Admission {
   //          never be run (docs/operations.md).
   // Tested:  test/kv/duplicate-node.test.ts
   #updateDuplicateNodeState(): void {
-    const { duplicateNodeWarning } = this.peerTable;
+    const { duplicateNodeWarning } = this.#peerTable;
     if (duplicateNodeWarning === this.#duplicateNodeWarning) return;
     this.#duplicateNodeWarning = duplicateNodeWarning;
     this.#listener?.onMembershipStateChange();

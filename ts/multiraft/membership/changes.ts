@@ -13,7 +13,15 @@ import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type Labels, mayVote } from '../../base/labels.js';
 import { chooseNewVoters, type MemberStep } from '../../placement/voters.js';
 import { NO_VERDICT, type Verdict } from '../../proto/consistency.js';
-import { type GroupConf, isDiverged, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
+import {
+  type GroupConf,
+  isDiverged,
+  isJoint,
+  isRemoved,
+  MEMBERS_MAX,
+  type Member,
+  ROLE,
+} from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
 import type { Forceable } from '../../proto/placement.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
@@ -195,9 +203,7 @@ export class MembershipChanges {
 
   /** Completes the requests that the committed `conf` satisfies, so that a removed leader responds before it stops. */
   completeCommitted(conf: GroupConf, view: MemberView): void {
-    // In a joint configuration, the old voters have the `outgoing` role bit.
-    const isJoint = [...conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
-    if (isJoint) return;
+    if (isJoint(conf)) return;
     this.#queue = this.#queue.filter(({ change, done }) => {
       if (!isSatisfied(conf, change, view)) return true;
       done(conf);

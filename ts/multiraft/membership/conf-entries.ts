@@ -5,13 +5,13 @@ import {
   encodeGroupConf,
   type GroupConf,
   isDiverged,
+  isJoint,
   withRoles,
 } from '../../proto/group-conf.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { GroupRecovery } from '../../storage/index.js';
-import { isJoint } from '../shards/splits.js';
 import type { MembershipChanges, MemberView } from './changes.js';
 import type { GroupMembers } from './group-members.js';
 import type { KnownMembers } from './recovery-quorum.js';
@@ -143,7 +143,7 @@ export class ConfEntries {
 
   /** @param index - The index of the leader's no-op entry. */
   onBecomeLeader(index: number): void {
-    this.#options.membership.onBecomeLeader();
+    this.#options.membership.onBecomeLeader?.();
     this.#barrierIndex = index;
   }
 
@@ -165,7 +165,7 @@ export class ConfEntries {
     // New member details go first, because a requested join has to wait for them: the data directory ids of the initial
     // nodes must be recorded before it. These ids reveal a node whose directory was wiped or replaced.
     const wanted =
-      membership.pendingUpdate(peers.levelMaxOf) ?? changes.next(membership.conf, this.#memberView(raft), mayBegin);
+      membership.pendingUpdate?.(peers.levelMaxOf) ?? changes.next(membership.conf, this.#memberView(raft), mayBegin);
     if (wanted === null) return null;
     const configuration = raft.planConfChange(confStateOf(wanted));
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
@@ -191,7 +191,7 @@ export class ConfEntries {
   /** Called when the leader has appended the result of `nextProposal` at `index`. */
   onProposed(index: number): void {
     this.#barrierIndex = index;
-    this.#options.membership.onConfProposed();
+    this.#options.membership.onConfProposed?.();
   }
 }
 

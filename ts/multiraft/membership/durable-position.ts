@@ -12,19 +12,15 @@
 //          replica that is removed and added again has a new id. Log repair ends only when the replica has all
 //          committed entries, so an old position does not start a second repair.
 // Tested:  test/kv/replica-creation.test.ts
+
 import type { DurablePosition } from '../../proto/peer-hello.js';
-import type { RaftNode } from '../../raft/raft-node.js';
+import type { Replica } from '../replica.js';
 
-interface ReplicaLog {
-  readonly groupId: number;
-  readonly raft: Pick<RaftNode, 'id' | 'commit' | 'durableIndex' | 'lastIndex'>;
-}
-
-export function durablePositionOf({ groupId, raft }: ReplicaLog): DurablePosition {
-  return { group: groupId, replica: raft.id, index: Math.min(raft.commit, raft.durableIndex) };
+export function durablePositionOf({ groupId, replicaId, commitIndex, durableIndex }: Replica): DurablePosition {
+  return { group: groupId, replica: replicaId, index: Math.min(commitIndex, durableIndex) };
 }
 
 /** Returns whether `replica`, this node's replica of the position's group, has lost the entry at `position`. */
-export function hasLostPosition(replica: ReplicaLog | undefined, position: DurablePosition): boolean {
-  return replica?.raft.id === position.replica && replica.raft.lastIndex < position.index;
+export function hasLostPosition(replica: Replica | undefined, position: DurablePosition): boolean {
+  return replica?.replicaId === position.replica && replica.lastIndex < position.index;
 }

@@ -27,13 +27,14 @@ export interface GroupMembers {
    * differs from the one that this node had recorded, so that the caller can disconnect them.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[];
-  onBecomeLeader(): void;
+  // The remaining methods publish details of nodes, which only the meta group stores.
+  onBecomeLeader?(): void;
   /**
    * Returns a configuration with updated member details (addresses, data directory ids or the feature level) for the
    * leader to propose, or null if nothing has changed.
    * @param levelMaxOf - Returns the highest feature level that a member supports, or zero if it is disconnected.
    */
-  pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
+  pendingUpdate?(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
   /** Called when this leader has proposed a configuration. */
-  onConfProposed(): void;
+  onConfProposed?(): void;
 }

@@ -2,12 +2,14 @@
 // the cluster's metadata. Each member is identified by its node id and its *directory id*, the random id of its data
 // directory. Nodes learn each other's directory ids from the *hello*, the handshake message of a connection. A leader
 // *publishes* them by proposing a configuration entry that contains them.
+
 import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
   encodeGroupConf,
   type GroupConf,
   initialConf,
+  isJoint,
   type Member,
   ROLE,
 } from '../../proto/group-conf.js';
@@ -141,7 +143,7 @@ export class Membership {
 
   /** The voters and learners, formatted for logs. Empty during a joint configuration. */
   get description(): string {
-    if ([...this.#conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0)) return '';
+    if (isJoint(this.#conf)) return '';
     const inRole = (role: number): string =>
       this.ids.filter((id) => this.#conf.members.get(id)?.role === role).join(', ');
     const [voters, learners] = [inRole(ROLE.voter), inRole(ROLE.learner)];
@@ -162,10 +164,6 @@ export class Membership {
     const n = this.#conf.members.size;
     // n - quorum + 1; see the SAFETY comment above.
     return n === 1 || !this.isInitialCluster ? 0 : n - (Math.floor(n / 2) + 1) + 1;
-  }
-
-  get confirmationCount(): number {
-    return this.#confirmations.size;
   }
 
   /** Returns a member's directory id, null if that is not known yet, or undefined if `id` is not a member. */

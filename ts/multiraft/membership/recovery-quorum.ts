@@ -56,7 +56,7 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
 // This node must wait for that peer even after hearing from an intact quorum. After the members of that quorum have
 // responded, they may elect the peer with the help of this node's forgotten vote, and the peer may then lose its log.
 //
-// Assumes: a configuration change starts only after the previous one is committed (ts/raft/conf-change.ts).
+// Assumes: a configuration change starts only after the previous one is committed (ts/raft/leader.ts).
 // Tested:  test/multiraft/repair.test.ts, test/kv/log-repair.test.ts
 /**
  * Collects the current terms of the peers for a node that has lost part of its log (see repair.ts), and tracks which

@@ -2,10 +2,11 @@
 // does not vote until then. This applies to the meta group, the Raft group of which every node is a member. A damaged
 // shard replica is replaced instead (ts/multiraft/shards/lost-replicas.ts). Peers report their terms in the *hello*,
 // their handshake message.
+
 import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
-import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage } from '../../storage/index.js';
+import type { Replica } from '../replica.js';
 import type { RecoveryQuorum } from './recovery-quorum.js';
 
 /**
@@ -137,25 +138,25 @@ export class LogRepair {
    * Moves to the next phase if possible, and returns whether it did.
    * @param isPersisted - True if all state of the Raft core is durable.
    */
-  advance(raft: RaftNode, isPersisted: boolean): boolean {
+  advance(replica: Replica, isPersisted: boolean): boolean {
     switch (this.#phase) {
       case 'intact':
         return false;
       case 'collectingTerms':
         if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded))
           return false;
-        raft.setVotingEnabled(
+        replica.setVotingEnabled(
           false,
           /* minTerm */ Math.max(this.#damage?.highestTerm ?? 0, this.#recoveryQuorum.highestTerm),
         );
-        this.#startCommit = raft.commit;
+        this.#startCommit = replica.commitIndex;
         this.#hasFreshConf = false;
         this.#phase = 'catchingUp';
         return true;
       case 'catchingUp':
-        if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
+        if (!this.#hasFreshConf || !this.#hasCaughtUp(replica)) return false;
         // This also records the vote for the current leader.
-        raft.setVotingEnabled(true);
+        replica.setVotingEnabled(true);
         this.#phase = 'persisting';
         return true;
       case 'persisting':
@@ -165,10 +166,11 @@ export class LogRepair {
     }
   }
 
-  #hasCaughtUp(raft: RaftNode): boolean {
+  #hasCaughtUp(replica: Replica): boolean {
     const { term, commit } = this.#leaderCommit;
-    if (raft.leader === 0 || term !== raft.term || Math.min(raft.durableIndex, raft.commit) < commit) return false;
+    if (replica.leader === 0 || term !== replica.term || Math.min(replica.durableIndex, replica.commitIndex) < commit)
+      return false;
     // The leader's commit index covers all earlier commits only once it is in the leader's own term.
-    return raft.termAt(commit) === term;
+    return replica.termAt(commit) === term;
   }
 }

@@ -4,28 +4,26 @@ import type { DirectoryId } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { PeerTable } from '../peers/peer-table.js';
 import type { Membership } from './membership.js';
-import type { LogRepair } from './repair.js';
 
-/** The state from which the warnings are derived. */
-interface ClusterView {
-  readonly membership: Membership;
-  readonly peerTable: PeerTable;
-  readonly repair: LogRepair;
-}
-
-/**
- * Warnings for the operator about a node's membership. They are logged once, and shown in the status while they apply.
- */
+/** Tells the operator about the membership. A warning is logged once, and shown in the status while it applies. */
 export class MembershipWarnings {
   readonly #nodeId: ReplicaId;
+  readonly #membership: Membership;
+  readonly #peerTable: PeerTable;
   readonly #logger: Logger;
   /** Non-empty if this node was removed, or if the cluster knows it by a different data directory. */
   #exclusionWarning = '';
   /** Non-empty while this node cannot listen for connections from peers. */
   #listenWarning = '';
+  #loggedMembers: string;
+  #loggedLevel: number;
 
-  constructor(nodeId: ReplicaId, logger: Logger) {
-    this.#nodeId = nodeId;
+  constructor(membership: Membership, peerTable: PeerTable, logger: Logger) {
+    this.#nodeId = membership.id;
+    this.#peerTable = peerTable;
+    this.#membership = membership;
+    this.#loggedMembers = membership.description;
+    this.#loggedLevel = membership.conf.level.number;
     this.#logger = logger;
   }
 
@@ -34,13 +32,13 @@ export class MembershipWarnings {
    * @param duplicateNodeWarning - Non-empty if another process runs with a copy of this data directory.
    * @param isRejectedByPeers - True if most peers refuse this node's connections because it is not a member.
    */
-  mostImportant(view: ClusterView, duplicateNodeWarning: string, isRejectedByPeers: boolean): string {
+  mostImportant(repairProblem: string, duplicateNodeWarning: string, isRejectedByPeers: boolean): string {
     const localWarning = this.#exclusionWarning || this.#listenWarning || duplicateNodeWarning;
     return (
       localWarning ||
-      this.#repairWarning(view) ||
+      this.#repairWarning(repairProblem) ||
       (isRejectedByPeers ? this.rejectedByPeersWarning : '') ||
-      wipedQuorumWarning(view)
+      wipedQuorumWarning(this.#membership, this.#peerTable)
     );
   }
 
@@ -48,8 +46,8 @@ export class MembershipWarnings {
    * Returns the warning that this node's log is damaged, or an empty string if it is intact. Adds advice if this node
    * is the only voter, so that only learners have another copy.
    */
-  #repairWarning({ membership, repair: { problem } }: ClusterView): string {
-    const { voters, learners } = confStateOf(membership.conf);
+  #repairWarning(problem: string): string {
+    const { voters, learners } = confStateOf(this.#membership.conf);
     if (problem === '' || learners.length === 0 || !voters.every((id) => id === this.#nodeId)) return problem;
     const advice = `recover from the copy in the data directory of node ${learners.join(', ')} (eraft recover)`;
     return `${problem}. There is no other voter, so no leader can repair it: ${advice}`;
@@ -61,6 +59,25 @@ export class MembershipWarnings {
       `peers report that node ${this.#nodeId} is not a member of their cluster. If it was removed ` +
       '(check with eraft node list), stop it and delete its data directory'
     );
+  }
+
+  /** Logs any changes since the last call, and returns whether the members have changed. */
+  logChanges(): boolean {
+    const { id: node, description, conf } = this.#membership;
+    const { number: levelNumber, since: sinceVersion } = conf.level;
+    // The description is empty during a joint configuration, which is not logged.
+    const membersChanged = description !== '' && description !== this.#loggedMembers;
+    if (membersChanged) {
+      const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
+      this.#logger.info(`cluster members: ${description}`, { node, voters });
+    }
+    if (levelNumber > this.#loggedLevel) {
+      const message = `feature level ${levelNumber} is now active; eraft versions before ${sinceVersion} are refused`;
+      this.#logger.info(message, { node, featureLevel: levelNumber });
+    }
+    if (membersChanged) this.#loggedMembers = description;
+    this.#loggedLevel = levelNumber;
+    return membersChanged;
   }
 
   onRemoved(): void {
@@ -97,7 +114,7 @@ export class MembershipWarnings {
 }
 
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
-function wipedQuorumWarning({ membership, peerTable }: ClusterView): string {
+function wipedQuorumWarning(membership: Membership, peerTable: PeerTable): string {
   const { voters } = confStateOf(membership.conf);
   // `error` is the reason why the last connection with the peer failed. Its `subjectNode` names the node that came back
   // with a different data directory, if that was the reason.

@@ -20,12 +20,13 @@ export class LaggingFollowers {
   readonly laggingGroupCount = (replicaId: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replicaId)) ?? 1;
 
   /** Called on each tick, and when a peer reconnects. */
-  recount(activeReplicas: Iterable<{ readonly raft: RaftNode }>): void {
+  recount(activeReplicas: Iterable<{ countLaggingFollowers(): void }>): void {
     this.#groupCountByNode.clear();
-    for (const { raft } of activeReplicas) if (raft.role === 'leader') this.#add(raft);
+    for (const replica of activeReplicas) replica.countLaggingFollowers();
   }
 
-  #add(leader: RaftNode): void {
+  /** Called by each leader during `recount`. */
+  add(leader: RaftNode): void {
     // A follower that has this index has either all committed entries, or all but the last `#lagBytesMin` of the log.
     const recentIndex = Math.min(leader.commit, leader.suffixStart(this.#lagBytesMin));
     for (const member of new Set([...leader.conf.allVoters, ...leader.conf.learners])) {

@@ -16,7 +16,6 @@ import type { Admission } from '../membership/admission.js';
 import { hasLostPosition } from '../membership/durable-position.js';
 import type { Replica } from '../replica.js';
 import type { Scheduler } from '../scheduler.js';
-import type { AntiEntropy } from '../shards/anti-entropy.js';
 import type { DescriptorBroadcast } from '../shards/descriptor-broadcast.js';
 import type { ReplicaLifecycle } from '../shards/lifecycle.js';
 import type { PlacementCommandHandler } from '../shards/placement-commands.js';
@@ -27,11 +26,8 @@ import type { PartitionDetector } from './partial-partition.js';
 import type { PeerTable } from './peer-table.js';
 import type { WallClocks } from './wall-clocks.js';
 
-/** The node's event loop. */
-export interface EventLoop {
+export interface LocalNode {
   readonly isStopped: boolean;
-  /** A turn is one processing pass over the scheduled replicas. */
-  requestTurn(): void;
   /** Stops the node after a fatal error. */
   fail(error: unknown): void;
 }
@@ -49,7 +45,6 @@ export interface PeerEventsOptions {
   readonly quiescence: Quiescence;
   readonly shardMap: ShardMapCache;
   readonly descriptorBroadcast: DescriptorBroadcast;
-  readonly antiEntropy: AntiEntropy;
   readonly placementCommands: PlacementCommandHandler;
   readonly consistencyChecker: ConsistencyChecker;
   readonly partitionDetector: PartitionDetector;
@@ -65,11 +60,11 @@ export interface PeerEventsOptions {
  * to the components that handle them.
  */
 export class PeerEvents implements NetworkHandler {
-  readonly eventLoop: EventLoop;
+  readonly localNode: LocalNode;
   readonly #options: PeerEventsOptions;
 
-  constructor(eventLoop: EventLoop, options: PeerEventsOptions) {
-    this.eventLoop = eventLoop;
+  constructor(localNode: LocalNode, options: PeerEventsOptions) {
+    this.localNode = localNode;
     this.#options = options;
   }
 
@@ -97,17 +92,17 @@ export class PeerEvents implements NetworkHandler {
         admission.onPositionLost(hello.node, position);
       if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
     } catch (error) {
-      this.eventLoop.fail(error);
+      this.localNode.fail(error);
     }
     // The flap detector finds links that keep reconnecting. The incarnation, an id that changes with each process
     // start, lets it tell such a link from a restart.
-    partitionDetector.flapDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
+    partitionDetector.onHello(hello.node, hello.incarnation, this.#options.clock.now());
     scheduler.scheduleAll();
   }
 
   onConnected(node: number, connected: boolean): void {
     const { nodeId: localNodeId, peerTable, scheduler, service, logger } = this.#options;
-    const { quiescence, shardMap, antiEntropy, partitionDetector } = this.#options;
+    const { quiescence, shardMap, descriptorBroadcast, partitionDetector } = this.#options;
     logger.info(connected ? 'peer connected' : 'peer disconnected', { node: localNodeId, peer: node });
     // Wake the quiescent replicas that involve the peer first, while they still know their leader.
     // `replica.onDisconnected` below clears the leader.
@@ -117,11 +112,11 @@ export class PeerEvents implements NetworkHandler {
       this.#options.laggingFollowers.recount(quiescence.activeReplicas);
       shardMap.onNodeReachable(node);
       // Compare shard maps with the peer, to receive missed updates.
-      antiEntropy.onConnected(node);
+      descriptorBroadcast.onConnected(node);
       this.#options.wallClocks.onConnected(node);
     } else {
       shardMap.onNodeUnreachable(node);
-      partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
+      partitionDetector.onDisconnected(node, this.#options.clock.now());
       for (const replica of scheduler.all) replica.onDisconnected(node);
     }
     peerTable.onConnected(node, connected);
@@ -140,13 +135,13 @@ export class PeerEvents implements NetworkHandler {
 
   onJoinRequest(frame: Uint8Array, request: JoinRequest): void {
     this.#options.service.onJoinRequest(frame, request);
-    this.eventLoop.requestTurn();
+    this.#options.scheduler.requestTurn();
   }
 
   /** `from` is the sender's node id, `head` is the encoded message, and `tail` is the payload that follows it. */
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const { service, quiescence } = this.#options;
-    if (this.eventLoop.isStopped) return;
+    if (this.localNode.isStopped) return;
     quiescence.markAlive(from);
     try {
       if (kind === PEER_FRAME.raft) this.#onRaftFrame(from, head, tail);
@@ -157,9 +152,9 @@ export class PeerEvents implements NetworkHandler {
     } catch (error) {
       // If the local storage engine has failed, stop this node. Other errors are rethrown, which closes the connection.
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
-      this.eventLoop.fail(error);
+      this.localNode.fail(error);
     }
-    this.eventLoop.requestTurn();
+    this.#options.scheduler.requestTurn();
   }
 
   /**
@@ -193,13 +188,13 @@ export class PeerEvents implements NetworkHandler {
         const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         // A node that is repairing its log tracks the leader's commit index, to learn when it has caught up.
-        if (replica === metaReplica) admission.repair.onMessage(validated);
+        if (replica === metaReplica) admission.onMetaMessage(validated);
         quiescence.onMessage(replica, validated);
         scheduler.scheduleQuietly(replica);
         replica.step(validated);
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
-        this.eventLoop.fail(error);
+        this.localNode.fail(error);
         return;
       }
     }
@@ -208,14 +203,14 @@ export class PeerEvents implements NetworkHandler {
   /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
-    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector, links } = this.#options;
+    const { lifecycle, descriptorBroadcast, partitionDetector, links } = this.#options;
     for (const message of decodeControlMessages(head)) {
       // The cases before the `isParticipating` check also apply while this node does not participate in Raft, for
       // example during log repair. The node still routes client requests then, and so needs the shard descriptors (key
       // ranges, members and leaders). A digest is a summary of the sender's descriptors, from which missed updates are
       // detected.
       if (message.type === 'descriptor') descriptorBroadcast.onDescriptor(message);
-      else if (message.type === 'digest') antiEntropy.onDigest(from, message.sums);
+      else if (message.type === 'digest') descriptorBroadcast.onDigest(from, message.sums);
       else if (message.type === 'readClock' || message.type === 'clock')
         this.#options.wallClocks.onMessage(from, message);
       else if (message.type === 'unreachableCount' || message.type === 'reconnect')
@@ -256,7 +251,7 @@ export class PeerEvents implements NetworkHandler {
     const { scheduler, quiescence } = this.#options;
     const replica = scheduler.find(frame.group);
     if (replica === undefined || !this.#options.admission.isParticipating) return;
-    replica.snapshots.onFrame(from, frame, tail);
+    replica.onSnapshotFrame(from, frame, tail);
     quiescence.unquiesce(replica);
     // Process the replica in the turn that `onFrame` requests.
     scheduler.enqueue(replica);

@@ -51,7 +51,7 @@ export interface PartitionDetectorOptions {
 // Tested:  test/scenarios/shards/partial-partition.test.ts
 /** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
 export class PartitionDetector {
-  readonly flapDetector = new FlapDetector();
+  readonly #flapDetector = new FlapDetector();
   readonly #options: PartitionDetectorOptions;
   /** The number of peers that each node, including this one, cannot reach, and the time of that report. */
   readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
@@ -78,6 +78,14 @@ export class PartitionDetector {
     return this.#brokenAt.has(node) || this.#aboveMinimumSince.has(node);
   }
 
+  onHello(node: number, incarnation: string, now: number): void {
+    this.#flapDetector.onHello(node, incarnation, now);
+  }
+
+  onDisconnected(node: number, now: number): void {
+    this.#flapDetector.onDisconnected(node, now);
+  }
+
   /** Records a peer's count, or handles its `reconnect` request by closing the link, which is then dialled again. */
   onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
     const { network } = this.#options;
@@ -95,10 +103,10 @@ export class PartitionDetector {
     const { nodeId, metaReplica, controlMessages, nodes, network } = this.#options;
     const peers = nodes().filter((node) => node !== nodeId);
     const connected = peers.filter((node) => network.connected(node));
-    this.flapDetector.keepOnly(peers, now);
+    this.#flapDetector.keepOnly(peers, now);
     this.#requestReconnects(peers.filter((node) => !connected.includes(node)));
     // A peer whose link breaks repeatedly (flaps) counts as unreachable even while it is connected.
-    const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
+    const count = peers.length - connected.filter((node) => !this.#flapDetector.isFlapping(node, now)).length;
     for (const [node, { at }] of this.#unreachableCounts)
       if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaReplica.confIndex !== this.#confIndex)
         this.#unreachableCounts.delete(node);
@@ -150,11 +158,10 @@ export class PartitionDetector {
    * an unhealthy disk are skipped.
    */
   #yieldLeadership(replica: Replica, ownCount: number): void {
-    const { raft } = replica;
-    if (raft.role !== 'leader') return;
+    if (replica.role !== 'leader') return;
     const countOf = (replicaId: number): number => this.#unreachableCounts.get(nodeOf(replicaId))?.count ?? ownCount;
-    const betterVoters = raft.conf.voters.filter(
-      (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(raft.healthOf(replicaId)),
+    const betterVoters = replica.latestConf.voters.filter(
+      (replicaId) => countOf(replicaId) < ownCount && !isUnhealthy(replica.healthOf(replicaId)),
     );
     // `some` stops at the first voter to which a transfer can start. `schedule` then has the event loop process the
     // replica.

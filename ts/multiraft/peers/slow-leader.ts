@@ -59,13 +59,13 @@ export class SlowLeaderDetector {
   }
 
   /** Returns the replica ids of the voters that should lead instead of `replica`, best first. */
-  #fasterVoters({ raft }: Replica): number[] {
-    if (raft.role !== 'leader') return [];
+  #fasterVoters(replica: Replica): number[] {
+    if (replica.role !== 'leader') return [];
     const { nodeId, links, hasBrokenLink } = this.#options;
-    const { voters } = raft.conf;
+    const { voters } = replica.latestConf;
     return links
       .fasterLeaders(nodeId, voters.map(nodeOf))
       .flatMap((node) => voters.filter((id) => nodeOf(id) === node))
-      .filter((id) => !hasBrokenLink(nodeOf(id)) && !isUnhealthy(raft.healthOf(id)));
+      .filter((id) => !hasBrokenLink(nodeOf(id)) && !isUnhealthy(replica.healthOf(id)));
   }
 }

@@ -10,9 +10,13 @@ import type { Replica } from '../replica.js';
 
 /** How often the sizes of shards are measured. Idle shards are skipped. */
 const MEASURE_INTERVAL_MS = 5_000;
+/** How often the digest of the whole shard map is sent to each peer. */
+const DIGEST_INTERVAL_MS = 1_000;
 
 export interface DescriptorBroadcastOptions {
   readonly nodeId: number;
+  /** Digests belong to no shard, but every control message must name a group, so they name the meta group. */
+  readonly metaGroupId: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
@@ -35,8 +39,8 @@ interface BroadcastState {
 
 /**
  * Keeps the shard maps of all nodes current. A shard map is a node's cache of *descriptors*, each with one shard's key
- * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes, and `AntiEntropy` repairs
- * lost broadcasts.
+ * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes. *Anti-entropy* repairs lost
+ * broadcasts: the descriptors are divided into buckets, and nodes compare the digests (hashes) of those.
  */
 export class DescriptorBroadcast {
   readonly #options: DescriptorBroadcastOptions;
@@ -45,6 +49,7 @@ export class DescriptorBroadcast {
   /** The last measured size class of each shard that this node leads. */
   readonly #sizeClasses = new Map<number, number>();
   #measuredAt = 0;
+  #digestSentAt = 0;
 
   constructor(options: DescriptorBroadcastOptions) {
     this.#options = options;
@@ -115,23 +120,23 @@ export class DescriptorBroadcast {
     if (
       descriptor?.leader !== this.#options.nodeId ||
       descriptor.hasSteppedDown ||
-      this.#options.find(groupId)?.raft.role === 'leader'
+      this.#options.find(groupId)?.role === 'leader'
     )
       return;
     this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
 
   #broadcastIfChanged(replica: Replica): void {
-    const { raft, confIndex, splits, applier, isEstablishedLeader } = replica;
+    const { confIndex, splitCount, appliedIndex, isEstablishedLeader } = replica;
     // Wait until the configuration is applied, so that the members and the key range are from the same point in the
     // log.
-    if (applier.applied < confIndex) return;
-    const term = isEstablishedLeader ? raft.term : 0;
+    if (appliedIndex < confIndex) return;
+    const term = isEstablishedLeader ? replica.term : 0;
     const previous = this.#lastBroadcast.get(replica.groupId);
     const sizeClass = this.#sizeClasses.get(replica.groupId) ?? 0;
     const sameTermAndConf = previous?.term === term && previous.confIndex === confIndex;
-    if (sameTermAndConf && previous.splitCount === splits.appliedCount && previous.sizeClass === sizeClass) return;
-    this.#lastBroadcast.set(replica.groupId, { term, confIndex, splitCount: splits.appliedCount, sizeClass });
+    if (sameTermAndConf && previous.splitCount === splitCount && previous.sizeClass === sizeClass) return;
+    this.#lastBroadcast.set(replica.groupId, { term, confIndex, splitCount, sizeClass });
     const descriptor = this.#buildDescriptor(replica, term);
     if (descriptor !== null) this.#broadcast(descriptor);
   }
@@ -148,7 +153,7 @@ export class DescriptorBroadcast {
    * Returns null if the replica has no state yet. The result's `system` marks the group that holds cluster metadata
    * instead of user keys, and `origin` describes the split that created the shard.
    */
-  #buildDescriptor({ groupId, conf, confIndex, applier }: Replica, term: number): ShardDescriptor | null {
+  #buildDescriptor({ groupId, conf, confIndex, appliedIndex }: Replica, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);
@@ -158,9 +163,55 @@ export class DescriptorBroadcast {
       ...{ group: groupId, start, end, system: range.system },
       ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
       ...{ leader: term === 0 ? 0 : this.#options.nodeId, term, hasSteppedDown: false },
-      ...{ bytes: range.bytes, index: applier.applied, origin: conf.origin },
+      ...{ bytes: range.bytes, index: appliedIndex, origin: conf.origin },
       ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
     };
+  }
+
+  // ---- Anti-entropy
+
+  // SAFETY: a node misses a descriptor broadcast, because a queue was full, or it was disconnected or not yet started.
+  // Claim:   soon after the last change, all connected nodes have the same shard map.
+  // Why:     each node periodically sends a digest of its shard map to its peers. A peer with a different digest replies
+  //          with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
+  //          descriptors by the same rule (ts/placement/merge-descriptors.ts), so they converge.
+  // Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
+  // Tested:  test/scenarios/shards/anti-entropy.test.ts, test/placement/shard-map-cache.test.ts
+  /**
+   * Sends the digest of the whole shard map to all peers, if it is due. A node that knows only the meta group sends
+   * nothing: either there are no other shards yet, or a peer that knows of them starts the exchange.
+   */
+  tick(now: number): void {
+    if (now - this.#digestSentAt < DIGEST_INTERVAL_MS) return;
+    this.#digestSentAt = now;
+    const { connectedPeers, shardMap } = this.#options;
+    if (shardMap.groupCount > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
+  }
+
+  /**
+   * Sends per-bucket digests to a newly connected peer, so that the peer at once returns the descriptors that this node
+   * has missed.
+   */
+  onConnected(node: number): void {
+    const { shardMap } = this.#options;
+    if (shardMap.groupCount > 1) this.#sendDigest(node, shardMap.digest.buckets);
+  }
+
+  /**
+   * Handles a peer's `digests`. If there is one per bucket, replies with the descriptors of the buckets that differ. If
+   * there is a single digest of the whole shard map and it differs, replies with per-bucket digests.
+   */
+  onDigest(from: number, digests: readonly number[]): void {
+    const { shardMap, controlMessages } = this.#options;
+    const { total, buckets } = shardMap.digest;
+    if (digests.length > 1)
+      for (const descriptor of shardMap.descriptorsDifferingFrom(digests))
+        controlMessages.send(from, { type: 'descriptor', ...descriptor });
+    else if (digests[0] !== total) this.#sendDigest(from, buckets);
+  }
+
+  #sendDigest(node: number, digests: readonly number[]): void {
+    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums: digests });
   }
 }
 

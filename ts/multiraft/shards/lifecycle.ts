@@ -13,7 +13,6 @@ import { emptyRecovery } from '../raft-recovery.js';
 import type { Replica, ReplicaInit } from '../replica.js';
 import type { RequestTags } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
-import { CreationGuard } from './creation-guard.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
@@ -58,6 +57,7 @@ const NO_KEY = new Uint8Array(0);
  *
  * A replica is created on request of its group's leader, or when a local *parent* group splits off part of its key
  * range into a *child* group. It is destroyed after a membership change has removed it, and its id is never used again.
+ * A *tombstone* is the durable record of such an id.
  * A *lost* replica may have lost data, and stays stopped until its group has removed it.
  *
  * A replica id combines the node id with an *ordinal*, which is zero for a group's original members and grows with each
@@ -78,7 +78,6 @@ export class ReplicaLifecycle {
   readonly #deleting = new Set<number>();
   readonly #earlyMessages: EarlyMessages;
   readonly #lostReplicas: LostReplicas;
-  readonly #creationGuard: CreationGuard;
   /** Deletions that failed, and are retried on the next tick. */
   #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
 
@@ -86,12 +85,9 @@ export class ReplicaLifecycle {
     this.#options = options;
     this.#tombstones = new Map(options.storage.tombstones().map(({ group, replicaId }) => [group, replicaId]));
     this.#earlyMessages = new EarlyMessages(options.clock);
-    const { nodeId, metaGroupId, storage, clock, controlMessages, scheduler, shardMap, admission } = options;
+    const { nodeId, clock, controlMessages, shardMap } = options;
     const nodesOf = (group: number) => shardMap.nodesOf(group).filter((node) => node !== nodeId);
     this.#lostReplicas = new LostReplicas({ controlMessages, clock, nodesOf });
-    const find = (group: number) => scheduler.find(group);
-    const isRepairing = () => admission.isRepairing;
-    this.#creationGuard = new CreationGuard({ storage, nodeId, metaGroupId, find, isRepairing });
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
@@ -111,9 +107,9 @@ export class ReplicaLifecycle {
       else if (
         // A child's replica inherits its id from the parent's replica, which this node must still have. The node may
         // have stopped before `onSplitsApplied` checked that, so check it here.
-        this.#creationGuard.isUntouchedSinceSplit(recovery) &&
+        this.#isUntouchedSinceSplit(recovery) &&
         conf.parent !== 0 &&
-        !this.#creationGuard.mayInheritId(conf.parent, replicaId)
+        !this.#mayInheritId(conf.parent, replicaId)
       )
         this.#deleteReplica(group, replicaId);
       else this.#createReplica(recovery, conf, confIndex);
@@ -140,9 +136,7 @@ export class ReplicaLifecycle {
    * prevents that.
    */
   tombstoneFirstShardIfLost(): boolean {
-    // The id of this node's `FIRST_SHARD` replica. Zero if the meta group has not split, and null if that is not known
-    // yet.
-    const { replicaToTombstone } = this.#creationGuard;
+    const replicaToTombstone = this.#replicaToTombstone;
     const isFirstShardAccountedFor =
       this.#shards.has(FIRST_SHARD) || this.#lostReplicas.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
     if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
@@ -161,7 +155,7 @@ export class ReplicaLifecycle {
       if (this.#shards.has(group) || this.#lostReplicas.has(group)) continue;
       // A child's replica inherits its id from the parent's replica. If this node no longer has that replica, it may
       // have lost data under that id, and must not use the id again.
-      if (replicaId !== 0 && !this.#creationGuard.mayInheritId(parent, replicaId)) {
+      if (replicaId !== 0 && !this.#mayInheritId(parent, replicaId)) {
         this.#deleteReplica(group, replicaId);
         continue;
       }
@@ -177,8 +171,8 @@ export class ReplicaLifecycle {
       const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, childConf, index);
       if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
-      if (this.#options.scheduler.find(parent)?.role === 'leader') localReplica.raft.campaign();
-      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.raft.step(vote);
+      if (this.#options.scheduler.find(parent)?.role === 'leader') localReplica.campaign();
+      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.step(vote);
       this.#options.scheduler.schedule(localReplica);
     }
   }
@@ -206,8 +200,8 @@ export class ReplicaLifecycle {
    * unless it is still the leader and has yet to transfer leadership.
    */
   acceptsSender(localReplica: Replica, { from }: Pick<Message, 'from'>): boolean {
-    const { groupId: group, conf, raft } = localReplica;
-    if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
+    const { groupId: group, conf } = localReplica;
+    if (group === this.#options.metaGroupId || localReplica.leader === from || !isRemoved(conf, from)) return true;
     this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
     return false;
   }
@@ -239,7 +233,7 @@ export class ReplicaLifecycle {
     for (const localReplica of activeReplicas) {
       const shard = this.#shards.get(localReplica.groupId);
       if (shard === undefined) continue;
-      const { role, transferee } = localReplica.raft;
+      const { role, transferee } = localReplica;
       // A leader, or a replica in the middle of a leadership transfer, must finish handing over first.
       if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#stopAndDelete(shard);
       else this.#checkMembership(shard);
@@ -253,9 +247,9 @@ export class ReplicaLifecycle {
    */
   #checkMembership(shard: LocalShard): void {
     const { localReplica, members } = shard;
-    const { raft, groupId: group } = localReplica;
+    const { groupId: group } = localReplica;
     const now = this.#options.clock.now();
-    if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
+    if (localReplica.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
     shard.lastMembershipCheckAt = now;
     const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.shardMap.nodesOf(group)]);
     peers.delete(this.#options.nodeId);
@@ -269,12 +263,12 @@ export class ReplicaLifecycle {
    */
   #requestCreation(node: number, { localReplica, members }: LocalShard): void {
     const { conf, index } = members;
-    const { raft, groupId: group } = localReplica;
+    const { groupId: group } = localReplica;
     const replicaId = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
-    const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
-    if ((raft.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
-    const isVoter = raft.conf.isVoter(replicaId);
+    const isLeaderlessChild = conf.parent !== 0 && localReplica.leader === 0;
+    if ((localReplica.role !== 'leader' && !isLeaderlessChild) || replicaId === 0 || range === null) return;
+    const isVoter = localReplica.latestConf.isVoter(replicaId);
     // A replica that is not a voter is a learner, and will start with an empty log. Reset the leader's progress for it.
     if (!isVoter) localReplica.onPeerLostLog(node);
     const encodedConf = Buffer.from(encodeGroupConf(conf)).toString('base64');
@@ -315,7 +309,7 @@ export class ReplicaLifecycle {
     }
     const { stateMachine, log } = this.#options.storage;
     const startKey = Buffer.from(start, 'latin1');
-    if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
+    if (this.#isSplitPending(group, startKey)) return;
     // Wait if a split has been applied but not yet passed to `onSplitsApplied`. `isSplitPending` misses such a split,
     // because the parent's range has shrunk and the child is not in `#shards` yet. Splits run on another thread, so
     // this check must come after `isSplitPending`.
@@ -324,22 +318,12 @@ export class ReplicaLifecycle {
     if (stateMachine.keyRange(group) !== null) return;
     const groupConf = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isTombstoned = replicaId <= (this.#tombstones.get(group) ?? 0);
-    if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(groupConf.parent, replicaId))) {
+    if (isTombstoned || (isVoter && !this.#mayInheritId(groupConf.parent, replicaId))) {
       this.#options.controlMessages.sendThrottled(from, { type: 'replicaLost', group, replica: replicaId });
       return;
     }
     log.saveConf(group, index, encodeGroupConf(groupConf));
     this.#createReplica(emptyRecovery(group), groupConf, index, startKey);
-  }
-
-  /**
-   * Yields each local group with its start key. Includes groups that are being deleted, because one of their splits may
-   * not have been written to the state machine yet.
-   */
-  *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
-    yield [this.#options.metaGroupId, NO_KEY];
-    for (const [group, { start }] of this.#shards) yield [group, start];
-    for (const group of this.#deleting) yield [group, NO_KEY];
   }
 
   #createReplica(recovery: GroupRecovery, conf: GroupConf, index: number, start: Uint8Array = NO_KEY): Replica | null {
@@ -359,9 +343,9 @@ export class ReplicaLifecycle {
       membership: members,
       onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
       confForSnapshot: (savedConf) => savedConf,
-      onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adoptSnapshotConf(savedConf, snapshotIndex),
+      onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adopt(decodeGroupConf(savedConf), snapshotIndex),
     });
-    localReplica.raft.setVotingEnabled(this.#options.admission.isParticipating);
+    localReplica.setVotingEnabled(this.#options.admission.isParticipating);
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', node, group });
     this.#options.onReplicaAdded(localReplica);
@@ -399,5 +383,88 @@ export class ReplicaLifecycle {
       this.#tombstones.set(group, Math.max(replicaId, this.#tombstones.get(group) ?? 0));
     });
     storage.removeReplica(group, replicaId, tag);
+  }
+
+  // ---- Conditions for creating a replica
+
+  // SAFETY: a node has lost data, through log corruption or a rollback of its directory, and then creates a replica.
+  // Claim:   the replica does not reuse an id under which this node voted or acknowledged before the loss.
+  // Why:     a new replica is either a learner or a voter from a split. A learner is harmless: its acknowledgements do
+  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A voter is created only
+  //          if the parent's local replica still has the same id (`mayInheritId`). After a data loss it would not,
+  //          because a damaged shard replica is replaced by one with a new id (`LostReplicas`).
+  //
+  // The meta group is the exception, because its damaged replica is repaired and keeps its id. The first shard's replica
+  // is therefore not created during the repair, and its id is tombstoned before the repair ends.
+  //
+  // A node that must not create a replica reports it as lost, and the group removes it.
+  //
+  // Tested:  test/kv/replica-creation.test.ts
+  /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
+  #mayInheritId(parent: number, replicaId: ReplicaId): boolean {
+    const { scheduler, metaGroupId, admission } = this.#options;
+    return scheduler.find(parent)?.replicaId === replicaId && !(parent === metaGroupId && admission.isRepairing);
+  }
+
+  /**
+   * Returns whether a replica that was found on disk at startup has neither voted nor appended since the split that
+   * created it. (A new child's log ends at `confIndex`, the index of its configuration.) The node may then have stopped
+   * before it checked `mayInheritId`, so the caller must check it now.
+   */
+  #isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
+    return vote === 0 && lastIndex === confIndex;
+  }
+
+  /**
+   * The id of the first shard's replica that must be tombstoned before the meta group's repair ends. Zero if the meta
+   * group has never split. Null if that is not known yet, because committed entries are still unapplied.
+   */
+  get #replicaToTombstone(): ReplicaId | null {
+    const { storage, metaGroupId, nodeId, scheduler } = this.#options;
+    const metaReplica = scheduler.find(metaGroupId);
+    if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return null;
+    // A replica id combines a node id with an ordinal. The first shard inherits the meta group's ids, whose ordinal is
+    // zero.
+    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;
+  }
+
+  // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
+  // Claim:   a replica is never created twice. Otherwise the split would write its state under an existing empty
+  //          replica, which may have a different id and may have voted.
+  // Why:     the request is ignored, and later repeated by its sender, in these cases:
+  // - A local group still contains the new group's start key, so its split is yet to be applied.
+  // - A local group has no state yet and may be an ancestor. The snapshot that it receives may precede the split.
+  // - A local group has no state yet and may be a descendant. The new group's log may contain the split that creates
+  //   it.
+  // Tested:  test/kv/split-races.test.ts
+  /**
+   * Returns whether a split that involves `group` may still be applied on this node.
+   * @param start - The start key of `group`.
+   */
+  #isSplitPending(group: number, start: Uint8Array): boolean {
+    for (const [otherGroup, otherStart] of this.#startKeys()) {
+      const range = this.#options.storage.stateMachine.keyRange(otherGroup);
+      if (range === null) {
+        // The other group has no state yet. An ancestor has a lower group id than its descendants, and its start key is
+        // not after theirs.
+        const mayBeRelated =
+          otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
+        if (mayBeRelated) return true;
+      } else if (!range.system && Buffer.compare(range.start, start) <= 0) {
+        // An empty end key means that the range is unbounded.
+        if (range.end.length === 0 || Buffer.compare(start, range.end) < 0) return true;
+      }
+    }
+    return false;
+  }
+
+  /**
+   * Yields each local group with its start key. Includes groups that are being deleted, because one of their splits may
+   * not have been written to the state machine yet.
+   */
+  *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
+    yield [this.#options.metaGroupId, NO_KEY];
+    for (const [group, { start }] of this.#shards) yield [group, start];
+    for (const group of this.#deleting) yield [group, NO_KEY];
   }
 }

@@ -2,27 +2,9 @@ import { toLatin1 } from '../../base/bytes.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { MembershipChanges, PlacementChange } from '../membership/changes.js';
+import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
-
-/**
- * Requests a membership change that supersedes any earlier request with the same `key`. `latest` maps each key to a
- * unique token of its newest request.
- */
-function requestLatest(
-  changes: MembershipChanges,
-  change: PlacementChange,
-  latest: Map<string, object>,
-  key: string,
-): void {
-  const token = {};
-  latest.set(key, token);
-  const isLatest = (): boolean => latest.get(key) === token;
-  // `changes` queues the request, and drops it if `isLatest` returns false before it starts. The third argument is
-  // called when the request has finished.
-  changes.request(change, isLatest, () => isLatest() && latest.delete(key));
-}
 
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
@@ -31,8 +13,8 @@ function requestLatest(
 export class PlacementCommandHandler {
   readonly #metaGroupId: number;
   readonly #findReplica: (groupId: number) => Replica | undefined;
-  /** The tokens for `requestLatest`. The key is `group` for moving replicas, and `group/replica` for removing one. */
-  readonly #latestRequests = new Map<string, object>();
+  /** The newest change per key. The key is `group` for moving replicas, and `group/replica` for removing one. */
+  readonly #latestRequests = new Map<string, PlacementChange>();
   readonly #groupExists: (groupId: number) => boolean;
   readonly #stateMachine: StateMachine;
 
@@ -77,7 +59,7 @@ export class PlacementCommandHandler {
    */
   #moveReplicas(replica: Replica, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
     if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;
-    requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.groupId}`);
+    this.#requestLatest(replica, { type: 'place', nodes }, `${replica.groupId}`);
     return true;
   }
 
@@ -91,11 +73,13 @@ export class PlacementCommandHandler {
 
   #removeLostReplica(replica: Replica, replicaId: ReplicaId): void {
     if (replica.groupId === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
-    requestLatest(
-      replica.changes,
-      { type: 'drop', replica: replicaId },
-      this.#latestRequests,
-      `${replica.groupId}/${replicaId}`,
-    );
+    this.#requestLatest(replica, { type: 'drop', replica: replicaId }, `${replica.groupId}/${replicaId}`);
+  }
+
+  /** Requests a membership change. An earlier one with the same `key` is dropped, unless it has started. */
+  #requestLatest({ changes }: Replica, change: PlacementChange, key: string): void {
+    this.#latestRequests.set(key, change);
+    const isLatest = (): boolean => this.#latestRequests.get(key) === change;
+    changes.request(change, isLatest, /* done */ () => isLatest() && this.#latestRequests.delete(key));
   }
 }

@@ -2,7 +2,7 @@
 // can host many groups. New work *unquiesces* it. The leader sends `quiesce`, and each follower agrees with `quiesced`.
 // These are *control messages*, which nodes exchange outside the Raft protocol.
 //
-// `raft.leader` and the members of a configuration are replica ids, which `nodeOf` maps to node ids. A leader of 0
+// `replica.leader` and the members of a configuration are replica ids, which `nodeOf` maps to node ids. A leader of 0
 // means that none is known.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
@@ -91,14 +91,14 @@ export class Quiescence {
    * flight when the group quiesced.
    */
   onMessage(replica: Replica, { type }: Message): void {
-    const { raft, groupId: group } = replica;
-    const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
+    const { groupId: group } = replica;
+    const needsWork = replica.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
     this.unquiesce(replica);
     // A pre-vote means that another replica is about to campaign. Wake the leader too: the pre-vote may not reach it,
     // and it would then be deposed without noticing.
-    if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
-      this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'unquiesce', group });
+    if (type === 'preVote' && replica.role === 'follower' && replica.leader !== 0)
+      this.#options.controlMessages.send(nodeOf(replica.leader), { type: 'unquiesce', group });
   }
 
   /**
@@ -114,7 +114,7 @@ export class Quiescence {
    * unhealthy disk, or is a leader that is no longer idle.
    */
   afterTurn(replica: Replica): void {
-    const { role, leader } = replica.raft;
+    const { role, leader } = replica;
     const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
     if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
   }
@@ -149,7 +149,7 @@ export class Quiescence {
    */
   tick(now: number, mayQuiesce: (replica: Replica) => boolean): void {
     for (const replica of this.activeReplicas) {
-      const { lastIndex: index } = replica.raft;
+      const { lastIndex: index } = replica;
       const idle = this.#idlePeriods.get(replica);
       // `canQuiesce` is true only for an idle leader whose connected followers have the whole log.
       if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idlePeriods.delete(replica);
@@ -181,10 +181,10 @@ export class Quiescence {
       this.onWork(replica);
       return;
     }
-    const { raft, groupId: group } = replica;
+    const { groupId: group } = replica;
     const { term, index } = message;
     if (message.type === 'quiesce') {
-      if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
+      if (nodeOf(replica.leader) !== from || replica.term !== term || replica.commitIndex !== index) return;
       // Agree only if the whole log is durable and applied, and no work is pending.
       if (!replica.isSettled) {
         replica.applyNow(); // apply the backlog, so that this follower can agree to the leader's next request
@@ -201,16 +201,15 @@ export class Quiescence {
   }
 
   #requestQuiesce(replica: Replica, now: number): void {
-    const { raft, groupId: group, conf } = replica;
-    const { term, lastIndex: index } = raft;
+    const { groupId: group, conf, term, lastIndex: index } = replica;
     // restart the idle period, so that `tick` asks again if a follower does not reply
     this.#idlePeriods.set(replica, { since: now, index });
-    const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
+    const peers = [...conf.members.keys()].filter((id) => id !== replica.replicaId).map(nodeOf);
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
     // `voteResult` serves as a quorum test below: it returns 'won' if the predicate holds for a quorum.
-    const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
+    const isReachable = (id: number): boolean => id === replica.replicaId || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
-    if (raft.conf.voteResult(isReachable) !== 'won') return;
+    if (replica.latestConf.voteResult(isReachable) !== 'won') return;
     this.#quiesceRequests.set(replica, { index, term, pendingNodes });
     for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'quiesce', group, term, index });
     if (pendingNodes.size === 0) this.#quiesce(replica);
@@ -221,9 +220,9 @@ export class Quiescence {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);
     this.#quiescentSince.set(replica, this.#options.clock.now());
-    const { raft, conf } = replica;
-    for (const id of raft.role === 'leader' ? conf.members.keys() : [raft.leader]) {
-      if (id === raft.id) continue;
+    const { conf } = replica;
+    for (const id of replica.role === 'leader' ? conf.members.keys() : [replica.leader]) {
+      if (id === replica.replicaId) continue;
       const replicas = this.#quiescentByPeer.get(nodeOf(id));
       if (replicas === undefined) this.#quiescentByPeer.set(nodeOf(id), new Set([replica]));
       else replicas.add(replica);

@@ -1,5 +1,5 @@
 import type { Build } from '../../base/feature-level.js';
-import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
+import type { GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupMembers } from '../membership/group-members.js';
@@ -9,8 +9,7 @@ const NO_BYTES = new Uint8Array(0);
 
 /**
  * The members of a shard's Raft group, as plain replica ids. Node identities, addresses and data loss are tracked once
- * per node, by the class `Membership`. The methods that are empty here exist only because `Membership` needs them in
- * the shared interface.
+ * per node, by the class `Membership`.
  */
 export class ShardMembers implements GroupMembers {
   /** The id of the local replica. */
@@ -18,33 +17,25 @@ export class ShardMembers implements GroupMembers {
   /** The version of this software. */
   readonly build: Build;
   readonly clusterIdCandidate = NO_BYTES;
-  #conf: GroupConf;
-  #confIndex: number;
+  conf: GroupConf;
+  index: number;
 
   /** @param index - The log index of `conf`. */
   constructor(id: ReplicaId, build: Build, conf: GroupConf, index: number) {
     this.id = id;
     this.build = build;
-    this.#conf = conf;
-    this.#confIndex = index;
-  }
-
-  get conf(): GroupConf {
-    return this.#conf;
-  }
-
-  get index(): number {
-    return this.#confIndex;
+    this.conf = conf;
+    this.index = index;
   }
 
   /** The member ids, and `nextId`, which is above all ids used so far, or zero if membership has never changed. */
   get knownMembers(): KnownMembers {
-    return { members: [...this.#conf.members.keys()], nextId: this.#conf.nextId };
+    return { members: [...this.conf.members.keys()], nextId: this.conf.nextId };
   }
 
   /** True if the committed configuration no longer includes this replica. */
   get isRemoved(): boolean {
-    return !this.#conf.members.has(this.id);
+    return !this.conf.members.has(this.id);
   }
 
   /**
@@ -52,28 +43,12 @@ export class ShardMembers implements GroupMembers {
    * nodes must be disconnected, which is never necessary for a shard.
    */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[] {
-    if (index > this.#confIndex) {
-      this.#conf = conf;
-      this.#confIndex = index;
+    if (index > this.index) {
+      this.conf = conf;
+      this.index = index;
     }
     return [];
   }
-
-  adoptSnapshotConf(conf: Uint8Array, index: number): void {
-    this.adopt(decodeGroupConf(conf), index);
-  }
-
-  onBecomeLeader(): void {}
-
-  /**
-   * Returns null: the leader never needs to propose a configuration just to update its members' details, because shard
-   * members have none, such as addresses.
-   */
-  pendingUpdate(): GroupConf | null {
-    return null;
-  }
-
-  onConfProposed(): void {}
 }
 
 /**

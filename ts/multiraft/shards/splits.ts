@@ -1,15 +1,11 @@
 // A split divides a shard at a key. It is an entry in the log of the *parent* group, which keeps the lower keys. A new
 // *child* group, with replicas on the same nodes, receives the others.
 import type { GroupConf } from '../../proto/group-conf.js';
-import { ROLE } from '../../proto/group-conf.js';
 import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
-/** The parent's view of a group that a split has created. */
-export interface PendingChild {
-  /** True once the child has committed an entry of its own, which means that a quorum of its replicas exists. */
-  readonly hasCommitted: boolean;
-}
+/** Returns true once a child has committed an entry of its own, which means that a quorum of its replicas exists. */
+type PendingChild = () => boolean;
 
 // SAFETY: the replicas of a split child are created at different times.
 // Claim:   the child always reaches a quorum, every member is eventually created, and no replica leads without the
@@ -60,7 +56,7 @@ export class SplitTracker {
 
   #allChildrenCommitted(): boolean {
     if (this.#pendingChildren.length > 0)
-      this.#pendingChildren = this.#pendingChildren.filter(({ hasCommitted }) => !hasCommitted);
+      this.#pendingChildren = this.#pendingChildren.filter((hasCommitted) => !hasCommitted());
     return this.#pendingChildren.length === 0;
   }
 }
@@ -86,9 +82,4 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
     origin,
     splitLimits: undefined,
   };
-}
-
-/** Returns whether the configuration is joint, which means that it still lists the old (`outgoing`) voters. */
-export function isJoint({ members }: GroupConf): boolean {
-  return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
 }

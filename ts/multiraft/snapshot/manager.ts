@@ -2,7 +2,7 @@ import type { Clock, Random } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
-import type { SnapshotMessage } from '../../raft/messages.js';
+import type { ReplicaId, SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
@@ -99,8 +99,8 @@ interface CreateRequest {
 
 /** Creates, sends, receives and installs the snapshots of one replica. */
 export class SnapshotManager {
-  readonly sender: SnapshotSender;
-  readonly receiver: SnapshotReceiver;
+  readonly #sender: SnapshotSender;
+  readonly #receiver: SnapshotReceiver;
   readonly files: SnapshotFiles;
   readonly #target: SnapshotTarget;
   readonly #options: SnapshotManagerOptions;
@@ -117,7 +117,7 @@ export class SnapshotManager {
     this.#target = target;
     this.#options = options;
     this.files = files;
-    this.sender = new SnapshotSender({
+    this.#sender = new SnapshotSender({
       group,
       raft,
       files,
@@ -132,7 +132,7 @@ export class SnapshotManager {
       requestNetworkFlush,
       requestSnapshot: () => this.#createForFollower(),
     });
-    this.receiver = new SnapshotReceiver({
+    this.#receiver = new SnapshotReceiver({
       group,
       raft,
       files,
@@ -173,12 +173,28 @@ export class SnapshotManager {
    * one being created.
    */
   get retainAfterIndex(): number {
-    return Math.min(this.#creatingFromIndex, this.sender.retainAfterIndex);
+    return Math.min(this.#creatingFromIndex, this.#sender.retainAfterIndex);
   }
 
   /** The factor by which the log may exceed its configured size and entry limits to honour `retainAfterIndex`. */
   get logLimitFactor(): number {
-    return this.sender.logRetention.logLimitFactor;
+    return this.#sender.logRetention.logLimitFactor;
+  }
+
+  get isSending(): boolean {
+    return this.#sender.isBusy;
+  }
+
+  get statusNote(): string {
+    return this.#receiver.statusNote;
+  }
+
+  sendTo(follower: ReplicaId): void {
+    this.#sender.enqueue(follower);
+  }
+
+  onDisconnected(nodeId: number): void {
+    this.#sender.onDisconnected(nodeId);
   }
 
   /**
@@ -195,9 +211,9 @@ export class SnapshotManager {
    * @param tail - The chunk's bytes, if the frame is a chunk.
    */
   onFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
-    if ('offer' in frame) this.receiver.onOffer(from, frame.offer);
-    else if ('chunk' in frame) this.receiver.onChunk(from, frame.chunk, tail);
-    else this.sender.onResponse(from, frame.ack);
+    if ('offer' in frame) this.#receiver.onOffer(from, frame.offer);
+    else if ('chunk' in frame) this.#receiver.onChunk(from, frame.chunk, tail);
+    else this.#sender.onResponse(from, frame.ack);
   }
 
   /**
@@ -205,7 +221,7 @@ export class SnapshotManager {
    * arrived.
    */
   mayStep(message: SnapshotMessage): boolean {
-    return this.receiver.mayStep(message);
+    return this.#receiver.mayStep(message);
   }
 
   /**
@@ -230,18 +246,18 @@ export class SnapshotManager {
       this.#pendingInstall = null;
       this.#startInstall(position);
     }
-    this.sender.advance();
-    this.receiver.discardObsolete();
+    this.#sender.advance();
+    this.#receiver.discardObsolete();
   }
 
   /** Stops all transfers. The other nodes are not notified, so their side of each transfer times out. */
   stop(): void {
     this.#stopped = true;
-    this.sender.stop();
+    this.#sender.stop();
   }
 
   #startInstall(position: SnapshotPosition): void {
-    const info = this.receiver.findComplete(position);
+    const info = this.#receiver.findComplete(position);
     if (info === null) {
       this.#onInstallFailed(position, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
       return;
@@ -259,7 +275,7 @@ export class SnapshotManager {
         return;
       }
       this.#options.snapshotTraffic.installed += 1;
-      this.receiver.onInstallFinished(/* succeeded */ true);
+      this.#receiver.onInstallFinished(/* succeeded */ true);
       this.#options.logger.info('installed a snapshot', { group: this.#target.group, index: position.index });
       this.#target.onInstalled(info, conf);
     });
@@ -271,7 +287,7 @@ export class SnapshotManager {
       return;
     }
     this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: position.index, error });
-    this.receiver.onInstallFinished(/* succeeded */ false);
+    this.#receiver.onInstallFinished(/* succeeded */ false);
     this.#target.applier.resume();
     this.#target.raft.onInstallFailed(position.index);
   }
@@ -301,7 +317,7 @@ export class SnapshotManager {
       for (const { done } of answered) done(error, info);
       if (this.#stopped) return;
       if (this.#createRequests.length > 0 && !this.#isCreating) this.#startCreate();
-      this.sender.advance();
+      this.#sender.advance();
     });
   }
 }

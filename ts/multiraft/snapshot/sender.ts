@@ -260,7 +260,7 @@ export class SnapshotSender {
     if (transfer.isReadingChunk || transfer.nextChunk >= snapshot.chunks) return;
     if (transfer.nextChunk - transfer.ackedChunks >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX)
       return;
-    if (!this.#options.snapshotTraffic.rateLimiter.allows(clock.now())) return;
+    if (!this.#options.snapshotTraffic.allows(clock.now())) return;
     transfer.isReadingChunk = true;
     const chunkIndex = transfer.nextChunk;
     files.read(snapshot.id, chunkIndex, (error, bytes) => {
@@ -273,17 +273,10 @@ export class SnapshotSender {
       }
       // If earlier transfers to this follower failed because the log was compacted, charge only a fraction of the bytes
       // to the rate limit. This transfer is then faster.
-      this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
+      this.#options.snapshotTraffic.spend(bytes.length / this.logRetention.rateLimitFactor(to));
       transfer.nextChunk = chunkIndex + 1;
-      if (
-        this.#sendFrame(
-          to,
-          encodeSnapshotChunk({ group: this.#options.group, transferId: id, chunkIndex }, bytes.length),
-          [bytes],
-        )
-      ) {
-        this.#options.snapshotTraffic.sentBytes += bytes.length;
-      }
+      const frame = encodeSnapshotChunk({ group: this.#options.group, transferId: id, chunkIndex }, bytes.length);
+      if (this.#sendFrame(to, frame, [bytes])) this.#options.snapshotTraffic.sentBytes += bytes.length;
       this.#sendNextChunk(transfer, snapshot);
     });
   }

@@ -47,10 +47,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   }
 
   readStream(stream: number, done: Callback<Uint8Array>): void {
-    this.#store.readStream(
-      stream,
-      this.#tagFor(done, (bytes) => bytes.slice()),
-    );
+    this.#store.readStream(stream, this.#tagFor(done, copy));
   }
 
   closeStream(stream: number): void {
@@ -58,11 +55,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   }
 
   read(id: string, chunk: number, done: Callback<Uint8Array>): void {
-    this.#store.readChunk(
-      id,
-      chunk,
-      this.#tagFor(done, (bytes) => bytes.slice()),
-    );
+    this.#store.readChunk(id, chunk, this.#tagFor(done, copy));
   }
 
   /**
@@ -104,4 +97,8 @@ export class StorageSnapshotFiles implements SnapshotFiles {
 
 function readU32(bytes: Uint8Array): number {
   return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, /* littleEndian */ true);
+}
+
+function copy(bytes: Uint8Array): Uint8Array {
+  return bytes.slice();
 }

@@ -1,3 +1,4 @@
+/** The token bucket's capacity, in milliseconds of the rate. */
 const BURST_MS = 100;
 
 /** The snapshot counters and the rate limit that all replicas of a node share. */
@@ -10,24 +11,15 @@ export class SnapshotTraffic {
   installed = 0;
   sentBytes = 0;
   receivedBytes = 0;
-  readonly rateLimiter: ByteRateLimiter;
-
-  constructor(bytesPerSecondMax: number, now: number) {
-    this.rateLimiter = new ByteRateLimiter(bytesPerSecondMax, BURST_MS, now);
-  }
-}
-
-/** A token bucket that limits the average number of bytes sent per second. */
-export class ByteRateLimiter {
+  // A token bucket limits the average number of bytes sent per second.
   readonly #bytesPerMs: number;
   readonly #burstBytes: number;
   #allowance: number;
   #refilledAt: number;
 
-  /** @param burstMs - The bucket's capacity, in milliseconds of the rate. */
-  constructor(bytesPerSecond: number, burstMs: number, now: number) {
+  constructor(bytesPerSecond: number, now: number) {
     this.#bytesPerMs = bytesPerSecond / 1000;
-    this.#burstBytes = this.#bytesPerMs * burstMs;
+    this.#burstBytes = this.#bytesPerMs * BURST_MS;
     this.#allowance = this.#burstBytes;
     this.#refilledAt = now;
   }

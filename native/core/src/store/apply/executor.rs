@@ -38,7 +38,7 @@ const APPLY_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Commands are numbered consecutively by *revision*, and each record states its first revision.
 /// This is the largest accepted gap between records. A cluster that is restored from a backup skips
-/// 2^32 revisions, so that it does not reuse any. ts/multiraft/log/inbound.ts has the same limit.
+/// 2^32 revisions, so that it does not reuse any. ts/multiraft/log/log-tail.ts has the same limit.
 const REVISIONS_SKIPPED_MAX: u64 = 1 << 33;
 
 /// A response reports the sequence number of the session's last applied batch. This value stands in
