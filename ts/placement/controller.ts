@@ -1,42 +1,24 @@
-import { EraftError } from '../base/errors.js';
+import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
-import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { AutoSplitRequest, Configuration, PlacementRequest, ShardInfo } from '../proto/placement.js';
-import { areSameNodes } from '../proto/placement.js';
-import { effectiveSplitLimits } from '../proto/splitting.js';
-import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
+import type { ControlMessage } from '../proto/control-messages.js';
+import type { Configuration, PlacementRequest } from '../proto/placement.js';
 import { LayoutHistory } from './layout-history.js';
 import { MoveScheduler } from './move-scheduler.js';
 import { PlacementOverrides } from './overrides.js';
-import type { PlanNode } from './plan-input.js';
-import { FIRST_SHARD, type ShardMapCache } from './shard-map-cache.js';
-import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rules.js';
+import { PlacementRequests, type RequestCallback } from './requests.js';
+import type { ShardMapCache } from './shard-map-cache.js';
+import { base64ToLatin1Key } from './split-rules.js';
 import type { SystemKeys } from './system-keys.js';
-import {
-  assertMoveKeepsTolerance,
-  assertRemovalKeepsTolerance,
-  assertToleranceKept,
-  assertUnpinningKeepsTolerance,
-  type PlanInput,
-} from './tolerance-check.js';
+import { assertRemovalKeepsTolerance } from './tolerance-check.js';
+import { type ClusterFacts, PlacementView } from './view.js';
 
-export interface PlacementControllerDeps {
+export interface PlacementControllerDeps extends ClusterFacts {
   /** This node's cache of shard descriptors: each shard's key range, members and leader. */
   readonly shardMap: ShardMapCache;
   /** Access to the cluster metadata that the meta group stores. */
   readonly systemKeys: SystemKeys;
-  /** The id of the meta group, the Raft group that stores cluster metadata. */
-  readonly metaGroupId: number;
-  /** Returns the configuration of the meta group. */
-  readonly metaGroupConf: () => GroupConf;
-  /** A split is rejected if it would give a node more shards than this. */
-  readonly shardsPerNodeMax: number;
-  /** Returns whether the key space has ever been split. */
-  readonly isSharded: () => boolean;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
   readonly isLeader: () => boolean;
-  readonly nodes: () => readonly PlanNode[];
   /** Sends a command, such as a split, a move or a leader change, to the leader of the group that it names. */
   readonly sendCommand: (command: ControlMessage) => void;
   /** Requests a call to `tick` soon. */
@@ -44,20 +26,8 @@ export interface PlacementControllerDeps {
   readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
 
-const DEFAULT_REPLICATION_FACTOR = 3;
 const RECONCILE_INTERVAL_MS = 200;
 const RESEND_INTERVAL_MS = 1_000;
-const PENDING_REQUESTS_MAX = 256;
-
-interface PendingRequest {
-  readonly request: PlacementRequest;
-  readonly isCallerWaiting: () => boolean;
-  readonly done: (outcome: EraftError | Configuration) => void;
-  /** For a split, the group id that was allocated for the new shard. Zero until then. */
-  childGroupId: number;
-  /** True once the request has passed the check for a loss of fault tolerance, which runs before its first effect. */
-  isChecked: boolean;
-}
 
 /**
  * Decides which nodes hold and lead each shard, like TiKV's PD, and serves requests to split and move shards.
@@ -79,8 +49,10 @@ export class PlacementController {
   readonly #history: LayoutHistory;
   readonly #overrides: PlacementOverrides;
   readonly #moves: MoveScheduler;
-  #pendingRequests: PendingRequest[] = [];
-  #state: 'idle' | 'loading' | 'ready' = 'idle';
+  readonly #view: PlacementView;
+  readonly #requests: PlacementRequests;
+  /** True once this leader has read the layout history and the overrides. */
+  #isLoaded = false;
   #isReconciling = false;
   #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
@@ -90,78 +62,45 @@ export class PlacementController {
 
   constructor(deps: PlacementControllerDeps) {
     this.#deps = deps;
-    this.#history = new LayoutHistory(deps.systemKeys, deps.logger);
-    this.#overrides = new PlacementOverrides(deps.systemKeys);
+    const { shardMap, systemKeys, sendCommand, metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
+    const cluster = { metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes };
+    this.#history = new LayoutHistory(systemKeys, deps.logger);
+    this.#overrides = new PlacementOverrides(systemKeys);
     this.#moves = new MoveScheduler(this.#overrides);
-  }
-
-  /**
-   * The number of replicas for unpinned shards, unless an operator has set it. Before the first split, all keys are on
-   * the meta group's voters. If that split was automatic, the default is therefore at least the number of those voters,
-   * so that the split does not reduce redundancy.
-   */
-  get replicationFactor(): number {
-    const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'manual';
-    return (
-      this.#overrides.replicationFactor ??
-      Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.metaGroupConf()).voters.length)
-    );
-  }
-
-  /**
-   * The current shard layout (the range and nodes of every shard), as known to this node. The API calls a layout a
-   * `Configuration`.
-   */
-  get currentLayout(): Configuration {
-    const { shards } = this.#deps.shardMap;
-    const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
-    return { number: this.#history.latestNumber, shards: infos };
-  }
-
-  /**
-   * Queues a request. `done` is called once the request has taken effect or has failed.
-   *
-   * @param isCallerWaiting - Returns false if the caller has gone, in which case the request is dropped.
-   */
-  submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: PendingRequest['done']): void {
-    if (this.#pendingRequests.length >= PENDING_REQUESTS_MAX) {
-      done(
-        new EraftError(
-          'ERAFT_OVERLOADED',
-          `too many pending shard requests (limit ${PENDING_REQUESTS_MAX}). Retry later`,
-        ),
-      );
-      return;
-    }
-    this.#pendingRequests.push({
-      request,
-      isCallerWaiting,
-      done,
-      childGroupId: 0,
-      isChecked: 'force' in request && request.force === true,
+    this.#view = new PlacementView(cluster, shardMap, this.#overrides, this.#history);
+    this.#requests = new PlacementRequests(cluster, this.#view, {
+      shardMap,
+      systemKeys,
+      sendCommand,
+      overrides: this.#overrides,
+      history: this.#history,
+      moves: this.#moves,
     });
+  }
+
+  get replicationFactor(): number {
+    return this.#view.replicationFactor;
+  }
+
+  get currentLayout(): Configuration {
+    return this.#view.currentLayout;
+  }
+
+  /** Queues a request. See `PlacementRequests.add`. */
+  submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: RequestCallback): void {
+    if (!this.#requests.add(request, isCallerWaiting, done)) return;
     this.#reconciledVersion = -1;
     this.#deps.scheduleTick();
   }
 
-  /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo its effect. */
-  #cancelSuperseded(newer: PendingRequest, shard: number): void {
-    const isSuperseded = ({ request }: PendingRequest): boolean =>
-      'shard' in request && request.shard === shard && supersedes(newer.request, request);
-    const superseded = this.#pendingRequests.slice(0, this.#pendingRequests.indexOf(newer)).filter(isSuperseded);
-    this.#pendingRequests = this.#pendingRequests.filter((pending) => !superseded.includes(pending));
-    const reason = `superseded by a later request for the nodes or leader of shard ${shard}`;
-    for (const { done } of superseded) done(new EraftError('ERAFT_BAD_REQUEST', reason));
-  }
-
   /** Whether any request is pending. If so, `tick` should be called in every iteration of the event loop. */
   get hasPendingRequests(): boolean {
-    return this.#pendingRequests.length > 0;
+    return !this.#requests.isEmpty;
   }
 
   /** Fails all pending requests. Called when another node becomes the leader, so that callers retry there. */
   failAll(createError: () => EraftError): void {
-    for (const { done } of this.#pendingRequests.splice(0)) done(createError());
+    this.#requests.failAll(createError);
   }
 
   /**
@@ -170,8 +109,8 @@ export class PlacementController {
    */
   isNodeInUse(node: number): boolean {
     if (!this.#deps.isLeader()) return true; // Only the leader can be sure.
-    if (!this.#isSharded) return false;
-    if (this.#state !== 'ready' || !this.#deps.shardMap.isComplete) return true;
+    if (!this.#deps.isSharded()) return false;
+    if (!this.#isLoaded || !this.#deps.shardMap.isComplete) return true;
     return this.#deps.shardMap.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
   }
 
@@ -182,38 +121,9 @@ export class PlacementController {
    */
   checkRemoval(node: number): boolean {
     const { shardMap, isLeader } = this.#deps;
-    if (!isLeader() || this.#state !== 'ready' || !shardMap.isComplete) return false;
-    assertRemovalKeepsTolerance(this.#planInput(shardMap.shards), node);
+    if (!isLeader() || !this.#isLoaded || !shardMap.isComplete) return false;
+    assertRemovalKeepsTolerance(this.#view.planInput(shardMap.shards), node);
     return true;
-  }
-
-  #planInput(descriptors: readonly Pick<ShardDescriptor, 'group' | 'nodes' | 'leader' | 'verdict'>[]): PlanInput {
-    const shards = descriptors.map(({ group, nodes, leader, verdict }) => {
-      const pinned = this.#overrides.pinnedNodes.get(group) ?? null;
-      return { group, nodes, leader, pinned, diverged: verdict?.diverged };
-    });
-    return { nodes: this.#deps.nodes(), shards, replicationFactor: this.replicationFactor };
-  }
-
-  /** Runs `check`, which throws to reject the request, unless the request is forced or has passed it before. */
-  #checkOnce(pending: PendingRequest, check: () => void): void {
-    if (!pending.isChecked) check();
-    pending.isChecked = true;
-  }
-
-  /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
-  #assertSplitKeepsTolerance(key: string): void {
-    const { shardMap, metaGroupId, metaGroupConf } = this.#deps;
-    if (this.#isSharded) {
-      const shard = shardMap.shardOf(key);
-      if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#planInput([shard]));
-      return;
-    }
-    const conf = metaGroupConf();
-    const before = this.#planInput([
-      { group: metaGroupId, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
-    ]);
-    assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
 
   /**
@@ -223,7 +133,7 @@ export class PlacementController {
    */
   tick(now: number): void {
     if (!this.#deps.isLeader()) {
-      this.#state = 'idle';
+      this.#isLoaded = false;
       this.#moves.cancelAll();
       return;
     }
@@ -241,22 +151,18 @@ export class PlacementController {
       });
   }
 
-  get #isSharded(): boolean {
-    return this.#deps.isSharded();
-  }
-
   async #reconcile(now: number): Promise<void> {
-    if (this.#isSharded && (this.#state !== 'ready' || this.#overrides.needsReload)) await this.#load();
-    if (this.#isSharded && !this.#deps.shardMap.isComplete) return;
-    for (const pending of [...this.#pendingRequests]) await this.#processRequest(pending);
-    if (!this.#isSharded || !this.#deps.shardMap.isComplete) return;
+    if (this.#deps.isSharded() && (!this.#isLoaded || this.#overrides.needsReload)) await this.#load();
+    if (this.#deps.isSharded() && !this.#deps.shardMap.isComplete) return;
+    if (this.hasPendingRequests) await this.#requests.advanceAll();
+    if (!this.#deps.isSharded() || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
     if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
     const inputs = JSON.stringify([
       this.#deps.shardMap.version,
       this.#overrides,
-      this.replicationFactor,
+      this.#view.replicationFactor,
       this.#deps.nodes(),
     ]);
     if (inputs === this.#lastPlan.inputs && (this.#lastPlan.converged || now - this.#lastPlan.at < RESEND_INTERVAL_MS))
@@ -268,11 +174,11 @@ export class PlacementController {
   }
 
   async #load(): Promise<void> {
-    this.#state = 'loading';
+    this.#isLoaded = false;
     await this.#history.load();
     this.#restoreDescriptors();
     await this.#overrides.load();
-    this.#state = 'ready';
+    this.#isLoaded = true;
   }
 
   /**
@@ -295,76 +201,6 @@ export class PlacementController {
     }
   }
 
-  async #processRequest(pending: PendingRequest): Promise<void> {
-    const { isCallerWaiting, done } = pending;
-    if (!this.#pendingRequests.includes(pending)) return;
-    let outcome: EraftError | Configuration | null = null;
-    try {
-      if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
-      else this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
-    } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      outcome = error;
-    }
-    // The request may have been cancelled during the await.
-    if (outcome === null || !this.#pendingRequests.includes(pending)) return;
-    this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
-    done(outcome);
-  }
-
-  /**
-   * Returns the response once the request has taken effect, and null while it is still in progress.
-   *
-   * @throws {@link EraftError} if the request cannot succeed.
-   */
-  async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
-    const { request } = pending;
-    // A `shards` request fetches the current layout, or the earlier layout with the number `at`.
-    if (request.type !== 'shards' || request.at === undefined) {
-      if (!(await this.#advanceRequest(pending))) return null;
-      // Record the layout first, so that the response carries its number.
-      if (request.type !== 'shards' && this.#isSharded) await this.#history.record(this.currentLayout.shards);
-      return this.currentLayout;
-    }
-    const found = this.#isSharded ? await this.#history.read(request.at) : null;
-    if (found !== null) return found;
-    throw new EraftError('ERAFT_BAD_REQUEST', `configuration ${request.at} does not exist or is no longer retained`);
-  }
-
-  /** Performs the next step of a request. Returns true once the request has taken effect. */
-  async #advanceRequest(pending: PendingRequest): Promise<boolean> {
-    const { request } = pending;
-    if (request.type === 'shards') return true;
-    if (request.type === 'split') {
-      const key = base64ToLatin1Key(request.key);
-      this.#checkOnce(pending, () => this.#assertSplitKeepsTolerance(key));
-      return await this.#split(pending, key);
-    }
-    if (this.#overrides.needsReload) return false;
-    if (request.type === 'autoSplit') return await this.#autoSplit(pending, request);
-    if (request.type === 'replicas') {
-      this.#assertSharded();
-      const changes = { replicationFactor: request.count };
-      this.#checkOnce(pending, () => assertToleranceKept(this.#planInput(this.#deps.shardMap.shards), changes));
-      await this.#overrides.setReplicationFactor(request.count);
-      return true;
-    }
-    const shard = this.#deps.shardMap.shards.find(({ group }) => group === request.shard);
-    if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
-    if (request.type !== 'release') this.#assertValidTargets(request, shard);
-    this.#checkOnce(pending, () => {
-      if (request.type === 'move') assertMoveKeepsTolerance(this.#planInput([shard]), request.nodes);
-      if (request.type === 'release') assertUnpinningKeepsTolerance(this.#planInput([shard]));
-    });
-    this.#cancelSuperseded(pending, request.shard);
-    if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
-    if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
-    await this.#overrides.clearShard(request.shard);
-    // Only `release` gets here. It removes the overrides, and learners show that a move is in progress.
-    if (shard.learners.length > 0) this.#moves.cancel(request.shard); // Abort the move, whose target node may be dead.
-    return true;
-  }
-
   /**
    * Removes pins that name a removed node, and leader preferences for a node that no longer has a replica of the shard.
    */
@@ -376,129 +212,15 @@ export class PlacementController {
     );
   }
 
-  /** @throws {@link EraftError} if the request names an unknown node, or a leader that has no replica of the shard. */
-  #assertValidTargets(
-    request: PlacementRequest & { readonly type: 'move' | 'lead' },
-    { group, nodes }: ShardDescriptor,
-  ): void {
-    const targets = request.type === 'move' ? request.nodes : [request.node];
-    const unknownNodes = targets.filter((id) => !this.#deps.nodes().some((node) => node.id === id));
-    if (unknownNodes.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknownNodes.join(', ')}`);
-    this.#assertSharded();
-    if (request.type === 'move' || nodes.includes(request.node)) return;
-    const reason = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
-    throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${reason}`);
-  }
-
-  /** @throws {@link EraftError} if the key space has never been split. */
-  #assertSharded(): void {
-    if (this.#isSharded) return;
-    const advice = 'Its replicas are on the voting nodes; use eraft node voters or eraft node lead instead';
-    throw new EraftError(
-      'ERAFT_BAD_REQUEST',
-      `the store has only one shard, because it has never been split. ${advice}`,
-    );
-  }
-
-  /**
-   * Advances a shard's request for an automatic split, and returns true once it is complete. A request without a key
-   * only checks that a split would be allowed.
-   *
-   * @throws {@link EraftError} if the shard must not be split automatically.
-   */
-  async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, metaGroupConf, nodes, shardsPerNodeMax } = this.#deps;
-    const key = base64ToLatin1Key(request.key);
-    const shard = shardMap.shardOf(key || base64ToLatin1Key(request.start));
-    if (shard === undefined) return false;
-    if (key !== '' && shard.start === key) return true;
-    // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
-    if (this.#pendingRequests.find((other) => other.request.type === 'autoSplit') !== pending) return false;
-    const { shards } = shardMap;
-    const limits = effectiveSplitLimits(metaGroupConf().splitLimits);
-    const context = {
-      shards,
-      limits,
-      members: confStateOf(metaGroupConf()),
-      nodes: nodes(),
-      replicationFactor: this.replicationFactor,
-      overrides: this.#overrides,
-    };
-    const reason = checkAutoSplit(request, shard, context) || checkShardLimit(shard, shards, shardsPerNodeMax);
-    if (reason !== '') throw new EraftError('ERAFT_BAD_REQUEST', reason);
-    return key === '' || (await this.#split(pending, key, request));
-  }
-
-  /**
-   * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
-   * leader. The first split of a cluster starts by moving all user keys out of the meta group.
-   *
-   * @param autoSplit - The request that triggered an automatic split. Omitted for a manual split.
-   */
-  async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
-    const { shardMap, metaGroupId, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
-    // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
-    const splitOrigin = (from: number) =>
-      autoSplit && {
-        end: base64ToLatin1Key(autoSplit.end),
-        origin: { from, by: autoSplit.by, limit: autoSplit.limit },
-      };
-    if (!this.#isSharded) {
-      // Splitting at the empty key gives all user keys to the first shard.
-      sendCommand({ type: 'split', group: metaGroupId, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroupId) });
-      return false;
-    }
-    const shard = shardMap.shardOf(key);
-    if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
-    const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
-    if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
-    if (pending.childGroupId === 0)
-      pending.childGroupId = FIRST_SHARD + (await systemKeys.incrementCounter(GROUP_COUNTER_KEY));
-    sendCommand({ type: 'split', group: shard.group, id: pending.childGroupId, key, ...splitOrigin(shard.group) });
-    return false;
-  }
-
-  /** Pins the shard to the nodes `to`. Returns true once it has moved there. */
-  async #pinShard({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
-    const targetNodes = [...new Set(to)].sort((a, b) => a - b);
-    if (await this.#overrides.pinnedNodes.set(group, targetNodes)) this.#moves.cancel(group);
-    return learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === 0 || nodes.includes(leader));
-  }
-
-  /** Makes `node` the shard's preferred leader. Returns true once it leads. */
-  async #setPreferredLeader({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
-    await this.#overrides.preferredLeaders.set(group, node);
-    return leader === node;
-  }
-
   /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
   #sendPlacementCommands(now: number): boolean {
     const commands = this.#moves.nextCommands(
       this.#deps.nodes(),
       this.#deps.shardMap.shards,
-      this.replicationFactor,
+      this.#view.replicationFactor,
       now,
     );
     for (const command of commands) this.#deps.sendCommand(command);
     return commands.length === 0;
   }
-
-  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
-    const pinnedNodes = this.#overrides.pinnedNodes.get(group);
-    return {
-      shard: group,
-      start: Buffer.from(start, 'latin1').toString('base64'),
-      end: Buffer.from(end, 'latin1').toString('base64'),
-      ...{ nodes, learners, leader, bytes, origin, pinned: pinnedNodes !== undefined },
-      wanted: pinnedNodes ?? [],
-      wantedLeader: this.#overrides.preferredLeaders.get(group),
-    };
-  }
-}
-
-/** Returns whether `later` conflicts with `earlier`. Both requests must concern the same shard. */
-function supersedes(later: PlacementRequest, earlier: PlacementRequest): boolean {
-  if (later.type === 'release') return earlier.type !== 'release';
-  if (later.type === 'move') return earlier.type === 'move' && !areSameNodes(earlier.nodes, later.nodes);
-  return later.type === 'lead' && earlier.type === 'lead' && earlier.node !== later.node;
 }
