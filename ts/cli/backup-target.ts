@@ -10,7 +10,6 @@ import {
   realpathSync,
   renameSync,
   rmSync,
-  type Stats,
   statSync,
 } from 'node:fs';
 import { dirname, resolve } from 'node:path';
@@ -48,7 +47,7 @@ export function resolveBackupTarget(destination: string, force: boolean, { stdou
     return { kind: 'stream', name: 'standard output', write: (bytes) => copyStream(bytes, output, 'standard output') };
   }
   const path = resolveSymlinks(resolve(destination));
-  const stats = statIfExists(path);
+  const stats = statSync(path, { throwIfNoEntry: false });
   if (stats?.isDirectory()) {
     throw new UsageError(
       `${path} is a directory`,
@@ -124,8 +123,4 @@ function resolveSymlinks(path: string, hops = 0): string {
       ? path
       : resolveSymlinks(resolve(dirname(path), target), hops + 1);
   }
-}
-
-function statIfExists(path: string): Stats | undefined {
-  return statSync(path, { throwIfNoEntry: false });
 }

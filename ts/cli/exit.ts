@@ -19,6 +19,11 @@ export class UsageError extends Error {
   }
 }
 
+/** Returns the error for an unacceptable value of the flag or argument `name`. */
+export function invalidValue(name: string, value: unknown, reason: string, advice = 'correct the value'): UsageError {
+  return new UsageError(`invalid value ${JSON.stringify(value)} for ${name}`, reason, advice);
+}
+
 /**
  * Errors caused by the environment (the data directory, ports, certificates or versions) rather than by the request.
  */

@@ -3,8 +3,6 @@ import { realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
-export { formatBytes } from '../base/format.js';
-
 export interface Io {
   readonly stdin: Readable;
   readonly stdout: Writable & { readonly isTTY?: boolean; readonly columns?: number };
@@ -65,6 +63,16 @@ export function write(stream: Io['stdout'], chunk: string | Uint8Array): Promise
   });
 }
 
+/** Prints a command's result: `value` if --json is set, and `text` otherwise. */
+export function writeResult(
+  io: Io,
+  flags: { readonly json?: boolean },
+  value: unknown,
+  text: string,
+): Promise<boolean> {
+  return write(io.stdout, flags.json === true ? `${JSON.stringify(value, null, 2)}\n` : text);
+}
+
 /** Formats rows of cells as lines with aligned columns. Control characters in a cell are escaped. */
 export function formatTable(rawRows: readonly (readonly string[])[]): string[] {
   const rows = rawRows.map((cells) => cells.map((cell) => escapeControls(cell)));
@@ -85,11 +93,4 @@ export function resolveRealPath(path: string): string {
   } catch {
     return absolute; // the error is reported when the path is opened
   }
-}
-
-/** Reads a stream to its end. */
-export async function readAll(stream: Readable): Promise<Uint8Array> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of stream) chunks.push(Buffer.from(chunk as Uint8Array));
-  return Buffer.concat(chunks);
 }

@@ -4,11 +4,12 @@
 // An operator can pin a shard: `wanted` then lists the chosen nodes, and `wantedLeader` is the chosen leader.
 
 import type { JsonBytes } from '../base/bytes.js';
+import { formatBytes } from '../base/format.js';
 import { formatShardOrigin } from '../doctor/shard-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { ShardStatus } from '../proto/status.js';
-import { formatBytes, formatTable } from './io.js';
+import { formatTable } from './io.js';
 
 const KEY_LENGTH_MAX = 32;
 /**

@@ -1,5 +1,6 @@
 // Generates benchmark load. In a closed loop, each response triggers the next operation. In an open loop, operations
 // start on a fixed schedule, independent of the responses.
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { seededRandom } from '../../base/random.js';
@@ -21,8 +22,6 @@ const BURST_MS = 0.25;
 const PACER_INTERVAL_MS_MAX = 10;
 /** How often the open loop checks whether it was stopped. */
 const STOP_POLL_MS = 5;
-
-const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 const nowNs = (): number => performance.now() * 1e6;
 

@@ -3,12 +3,13 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
+import { Backoff } from '../../base/backoff.js';
+import { systemClock } from '../../base/clock.js';
 
 const CLI_ENTRY_PATH = fileURLToPath(new URL('../main.js', import.meta.url));
 /** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
 export const SERVING_MARKER = 'serving';
-const BACKOFF_MS_MIN = 500;
-const BACKOFF_MS_MAX = 15_000;
+const RESTART_BACKOFF = { initialMs: 500, maxMs: 15_000 };
 /** The backoff is reset for a process that ran for at least this long. */
 const BACKOFF_RESET_MS = 30_000;
 /** Longer than the node's own shutdown deadline (`STOP_TIMEOUT_MS` in serve/node-process.ts). */
@@ -40,8 +41,7 @@ export class SupervisedNode {
   readonly #events: SupervisorEvents;
   readonly #environment: Readonly<Record<string, string | undefined>>;
   #child: ChildProcess | undefined;
-  #restartTimer: NodeJS.Timeout | undefined;
-  #backoffMs = BACKOFF_MS_MIN;
+  readonly #backoff = new Backoff(systemClock({ keepAlive: true }), /* no jitter */ () => 0, RESTART_BACKOFF);
   #stopping = false;
   #exitHandled: Promise<void> = Promise.resolve();
   #resolveServing: () => void = () => undefined;
@@ -60,10 +60,6 @@ export class SupervisedNode {
     this.serving = new Promise((resolve) => {
       this.#resolveServing = resolve;
     });
-  }
-
-  get pid(): number | undefined {
-    return this.#child?.pid;
   }
 
   start(): void {
@@ -105,17 +101,15 @@ export class SupervisedNode {
       this.#events.onStartupFailure(id, code);
       return;
     }
-    if (performance.now() - startedAt >= BACKOFF_RESET_MS) this.#backoffMs = BACKOFF_MS_MIN;
-    const delayMs = this.#backoffMs;
-    this.#backoffMs = Math.min(BACKOFF_MS_MAX, delayMs * 2);
+    if (performance.now() - startedAt >= BACKOFF_RESET_MS) this.#backoff.reset();
+    const delayMs = this.#backoff.wait(() => this.start()) ?? 0;
     this.#events.onRestart(id, signal === null ? `exit ${code}` : String(signal), delayMs);
-    this.#restartTimer = setTimeout(() => this.start(), delayMs);
   }
 
   /** Stops the node gracefully, or kills it after `KILL_AFTER_MS`. Returns false if it had to be killed. */
   async stop(): Promise<boolean> {
     this.#stopping = true;
-    clearTimeout(this.#restartTimer);
+    this.#backoff.cancel();
     const child = this.#child;
     if (child === undefined) return true;
     let killed = false;

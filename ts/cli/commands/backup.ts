@@ -7,15 +7,10 @@ import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { type Io, write, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import { backupTotals } from './inspect.js';
-
-interface SnapshotFlags extends ClientFlags {
-  readonly json?: boolean;
-}
 
 /** Formats one node's result of `client.compact()`, which takes a snapshot and then compacts the log. */
 function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
@@ -24,10 +19,9 @@ function formatCompaction({ node, state, index, bytes, problem }: Compaction): s
   return `node ${node}: unreachable, no snapshot was taken`;
 }
 
-async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {
+async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
   const results = await withClient(flags, io, (client) => client.compact());
-  const text = flags.json === true ? JSON.stringify(results, null, 2) : results.map(formatCompaction).join('\n');
-  await write(io.stdout, `${text}\n`);
+  await writeResult(io, flags, results, `${results.map(formatCompaction).join('\n')}\n`);
   return results.length > 0 && results.every(({ state }) => state === 'done') ? EXIT.ok : EXIT.failure;
 }
 
@@ -96,7 +90,7 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
 export function addBackupCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
   addClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
     .option('--json', 'print JSON')
-    .action((flags: SnapshotFlags) => run(() => snapshot(flags, io)));
+    .action((flags: ClientFlags) => run(() => snapshot(flags, io)));
   addClientFlags(
     program
       .command('backup')

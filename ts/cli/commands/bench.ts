@@ -1,9 +1,8 @@
 // `eraft bench`: the load generator.
 import { Argument, type Command } from 'commander';
 import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workload } from '../bench/plan.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
+import { type Io, writeResult } from '../io.js';
 import {
   addClientFlags,
   type ClientFlags,
@@ -29,17 +28,12 @@ interface BenchFlags extends ClientFlags {
   readonly consistency: string;
   readonly fill: boolean;
   readonly seed: string;
-  readonly json?: boolean;
 }
 
 function parseChoice<T extends string>(name: string, value: string, choices: readonly T[]): T {
   const found = choices.find((choice) => choice === value);
   if (found !== undefined) return found;
-  throw new UsageError(
-    `invalid value ${JSON.stringify(value)} for ${name}`,
-    'it is not one of the supported values',
-    `use one of ${choices.join(', ')}`,
-  );
+  throw invalidValue(name, value, 'it is not one of the supported values', `use one of ${choices.join(', ')}`);
 }
 
 function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
@@ -77,7 +71,7 @@ async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<Exi
   const plan = benchPlanFromOptions(workload, flags, io);
   const [{ runBench }, { renderResult }] = await Promise.all([import('../bench/run.js'), import('../bench/report.js')]);
   const result = await runBench(plan, io, { token: resolveToken(flags, io), tls: resolveTls(flags, io) });
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(result, null, 2)}\n` : renderResult(result));
+  await writeResult(io, flags, result, renderResult(result));
   return result.operations > 0 ? EXIT.ok : EXIT.failure;
 }
 

@@ -6,15 +6,13 @@ import { isIP } from 'node:net';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
-import { UINT32_MAX } from '../../base/limits.js';
 import { findDroppedHosts } from '../../tls/hosts.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
 import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { integerArgument } from './client-options.js';
+import { idArgument, integerArgument } from './client-options.js';
 
 interface CertFlags {
   readonly dir: string;
@@ -171,7 +169,7 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
     .action((id: string, hosts: string[], flags: CertFlags) =>
       run(() =>
         createCertificates(
-          [nodeCertificateRequest(integerArgument('the node id', id, 1, UINT32_MAX), hosts)],
+          [nodeCertificateRequest(idArgument('the node id', id), hosts)],
           /* createCa */ false,
           flags,
           io,

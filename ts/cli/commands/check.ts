@@ -1,19 +1,15 @@
 // `eraft check` compares the replicas of each shard, and `eraft shard rebuild` replaces the data of one that differs.
 import type { Command } from 'commander';
 import { formatCount, formatIdList } from '../../base/format.js';
-import { UINT32_MAX } from '../../base/limits.js';
 import type { ShardCheck } from '../../client/admin/cluster.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
-import { type Io, write } from '../io.js';
-import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
+import { type Io, writeResult } from '../io.js';
+import { addClientFlags, type ClientFlags, idArgument, withClient } from './client-options.js';
 
 interface CheckFlags extends ClientFlags {
-  readonly json?: boolean;
   readonly shard?: string;
   readonly from?: string;
 }
-
-const parseId = (name: string, argument: string): number => integerArgument(name, argument, 1, UINT32_MAX);
 
 /** Returns a headline for the shard and, unless it is consistent, a line for each replica and the next step. */
 function formatCheck({ shard, outcome, index, diverged, replicas, problem }: ShardCheck): string[] {
@@ -39,11 +35,11 @@ function formatCheck({ shard, outcome, index, diverged, replicas, problem }: Sha
 async function print(flags: CheckFlags, io: Io, json: object, lines: readonly string[]): Promise<void> {
   // Some of the text comes from servers. Replace control characters to prevent terminal escape injection.
   const text = lines.map((line) => line.replaceAll(/\p{Cc}/gu, ' ')).join('\n');
-  await write(io.stdout, `${flags.json === true ? JSON.stringify(json, null, 2) : text}\n`);
+  await writeResult(io, flags, json, `${text}\n`);
 }
 
 async function check(flags: CheckFlags, io: Io): Promise<ExitCode> {
-  const shard = flags.shard === undefined ? undefined : parseId('--shard', flags.shard);
+  const shard = flags.shard === undefined ? undefined : idArgument('--shard', flags.shard);
   const shards = await withClient(flags, io, ({ cluster }) => cluster.check({ shard }));
   const failedCount = shards.filter(({ outcome }) => outcome !== 'consistent').length;
   const summary =
@@ -55,8 +51,8 @@ async function check(flags: CheckFlags, io: Io): Promise<ExitCode> {
 }
 
 async function rebuild(shardArgument: string, nodeArgument: string, flags: CheckFlags, io: Io): Promise<ExitCode> {
-  const [shard, node] = [parseId('<shard>', shardArgument), parseId('<node>', nodeArgument)];
-  const from = flags.from === undefined ? undefined : parseId('--from', flags.from);
+  const [shard, node] = [idArgument('<shard>', shardArgument), idArgument('<node>', nodeArgument)];
+  const from = flags.from === undefined ? undefined : idArgument('--from', flags.from);
   const result = await withClient(flags, io, ({ cluster }) => cluster.rebuild(shard, node, { from }));
   const { archive, check: shardCheck } = result;
   const headline =

@@ -1,15 +1,18 @@
 // Helpers for the commands that connect to a running cluster: their common flags, the client connection, and the
 // parsing of keys and values.
 import { readFileSync } from 'node:fs';
+import { buffer } from 'node:stream/consumers';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
+import { UINT32_MAX } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
 import type { ScanOptions } from '../../client/key-value.js';
 import type { RangeOptions } from '../../client/range.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
-import { UsageError } from '../exit.js';
-import { type Io, readAll } from '../io.js';
+import { invalidValue, UsageError } from '../exit.js';
+import type { HttpGetOptions } from '../http-get.js';
+import type { Io } from '../io.js';
 import { resolveSecret } from '../secrets.js';
 
 /** The default client addresses of a local cluster started by `eraft cluster`. */
@@ -24,6 +27,7 @@ export interface ClientFlags {
   readonly timeout?: string;
   readonly token?: string;
   readonly tokenFile?: string;
+  readonly json?: boolean;
 }
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
@@ -86,6 +90,12 @@ export function resolveToken({ token, tokenFile }: ClientFlags, { environment }:
   return resolveSecret('--token', environment.ERAFT_TOKEN || undefined, environment.ERAFT_TOKEN_FILE || undefined);
 }
 
+/** Returns the timeout and the credentials with which a command connects. */
+export function resolveConnection(flags: ClientFlags, io: Io, defaultTimeoutMs?: number): HttpGetOptions {
+  const timeoutMs = resolveTimeout(flags, io, defaultTimeoutMs);
+  return { timeoutMs, tls: resolveTls(flags, io), token: resolveToken(flags, io) };
+}
+
 /**
  * Parses the value of the flag or argument `name`.
  *
@@ -95,12 +105,11 @@ export function integerArgument(name: string, text: string, min: number, max = N
   const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
   if (Number.isSafeInteger(value) && value >= min && value <= max) return value;
   const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;
-  throw new UsageError(
-    `invalid value ${JSON.stringify(text)} for ${name}`,
-    `it must be an integer ${range}`,
-    'correct the value',
-  );
+  throw invalidValue(name, text, `it must be an integer ${range}`);
 }
+
+/** Parses the id of a node or a shard. */
+export const idArgument = (name: string, text = ''): number => integerArgument(name, text, 1, UINT32_MAX);
 
 /**
  * Parses a number of voters or replicas.
@@ -110,8 +119,9 @@ export function integerArgument(name: string, text: string, min: number, max = N
 export function oddCountArgument(name: string, text: string): number {
   const count = integerArgument(name, text, 1, VOTERS_MAX);
   if (count % 2 === 1) return count;
-  throw new UsageError(
-    `invalid value ${count} for ${name}`,
+  throw invalidValue(
+    name,
+    count,
     'an even number tolerates no more failures than the odd number below it',
     'use an odd number',
   );
@@ -125,9 +135,8 @@ export async function withClient<R>(
   defaultTimeoutMs?: number,
 ): Promise<R> {
   const endpoints = resolveEndpoints(flags, io);
-  const timeoutMs = resolveTimeout(flags, io, defaultTimeoutMs);
   const { Client } = await import('../../client/client.js');
-  const options = { timeoutMs, tls: resolveTls(flags, io), token: resolveToken(flags, io) };
+  const options = resolveConnection(flags, io, defaultTimeoutMs);
   const client = await Client.connect(endpoints, options).catch((error: unknown) => {
     throw explainConnectError(error);
   });
@@ -231,7 +240,7 @@ export async function readValue(text: string | undefined, file: string | undefin
       "add the value, or '-' to read it from standard input",
     );
   }
-  return text === '-' ? readAll(io.stdin) : new TextEncoder().encode(text);
+  return text === '-' ? buffer(io.stdin) : new TextEncoder().encode(text);
 }
 
 function readValueFile(file: string): Uint8Array {

@@ -6,8 +6,7 @@ import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import { bytes, choice, integer, type OptionType } from '../config/option-types.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { runClusterChange } from '../progress.js';
 import {
@@ -45,11 +44,7 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   try {
     logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
   } catch (error) {
-    throw new UsageError(
-      `invalid value ${JSON.stringify(flags.logLevel)} for --log-level`,
-      `it ${(error as Error).message}`,
-      'correct the value',
-    );
+    throw invalidValue('--log-level', flags.logLevel, `it ${(error as Error).message}`);
   }
   const { runCluster } = await import('../cluster/local-cluster.js');
   return runCluster(
@@ -78,11 +73,7 @@ function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType,
       if (!isSplitLimit(limit)) throw new Error('is too large');
       return limit;
     } catch (error) {
-      throw new UsageError(
-        `invalid value ${JSON.stringify(value)} for split-${dimension}`,
-        `it ${(error as Error).message}`,
-        advice,
-      );
+      throw invalidValue(`split-${dimension}`, value, `it ${(error as Error).message}`, advice);
     }
   };
   return (value) => {

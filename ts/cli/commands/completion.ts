@@ -1,7 +1,6 @@
 // `eraft completion`: prints a shell script that completes commands and flags.
 import { Argument, type Command, type Option } from 'commander';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
 interface CommandCompletion {

@@ -7,26 +7,14 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { describeTlsError } from '../../tls/error-messages.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { formatTable, type Io, write } from '../io.js';
-import {
-  addClientFlags,
-  type ClientFlags,
-  resolveEndpoints,
-  resolveTimeout,
-  resolveTls,
-  resolveToken,
-} from './client-options.js';
+import { formatTable, type Io, writeResult } from '../io.js';
+import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 /** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
 const DISCOVERED_NODES_MAX = 256;
-
-interface DoctorFlags extends ClientFlags {
-  readonly json?: boolean;
-}
 
 /**
  * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
@@ -110,10 +98,10 @@ function formatDiagnosis({ checks, findings }: Diagnosis): string {
   return lines.map((line) => `${line.replaceAll(/\p{Cc}/gu, ' ')}\n`).join('');
 }
 
-async function doctor(flags: DoctorFlags, io: Io): Promise<ExitCode> {
-  const options = { timeoutMs: resolveTimeout(flags, io), tls: resolveTls(flags, io), token: resolveToken(flags, io) };
+async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {
+  const options = resolveConnection(flags, io);
   const diagnosis = await diagnoseCluster(resolveEndpoints(flags, io), options);
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(diagnosis, null, 2)}\n` : formatDiagnosis(diagnosis));
+  await writeResult(io, flags, diagnosis, formatDiagnosis(diagnosis));
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 
@@ -122,5 +110,5 @@ export function addDoctorCommand(program: Command, io: Io, run: (action: Command
     program.command('doctor').description('diagnose the cluster and suggest fixes; exits with 1 if it finds a problem'),
   )
     .option('--json', 'print JSON')
-    .action((flags: DoctorFlags) => run(() => doctor(flags, io)));
+    .action((flags: ClientFlags) => run(() => doctor(flags, io)));
 }

@@ -16,8 +16,7 @@ import type {
   InspectedStoreGroup,
   InspectionResult,
 } from '../../storage/offline-tools.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 

@@ -1,24 +1,21 @@
 // `eraft node`: lists and changes the members of the cluster. Roles and leadership refer to the meta group, the Raft
 // group that stores the cluster's metadata.
 import type { Command } from 'commander';
-import { UINT32_MAX } from '../../base/limits.js';
 import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT } from '../exit.js';
-import { formatTable, type Io, write } from '../io.js';
+import { type CommandAction, EXIT } from '../exit.js';
+import { formatTable, type Io, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import {
   addClientFlags,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
   FORCE_FLAG,
-  integerArgument,
+  idArgument,
   oddCountArgument,
 } from './client-options.js';
 
 interface NodeFlags extends ClientFlags {
-  readonly json?: boolean;
   readonly force?: boolean;
 }
 
@@ -74,23 +71,22 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
         const voters = nodes.filter(({ role }) => role === 'voter').length;
         const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
         if (warnings !== '') await write(io.stderr, warnings);
-        await write(io.stdout, flags.json === true ? `${JSON.stringify(nodes, null, 2)}\n` : nodeTable(nodes));
+        await writeResult(io, flags, nodes, nodeTable(nodes));
         return EXIT.ok;
       }),
     );
   };
-  const parseNodeId = (name: string, argument = ''): number => integerArgument(name, argument, 1, UINT32_MAX);
   const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
   const remove: Subcommand = (argument) => {
-    const id = parseNodeId('<id>', argument);
+    const id = idArgument('<id>', argument);
     return { execute: (client, { force }) => client.cluster.remove(id, { force }) };
   };
   const replace: Subcommand = (argument, replacement) => {
-    const [id, replacementId] = [parseNodeId('<id>', argument), parseNodeId('<by>', replacement)];
+    const [id, replacementId] = [idArgument('<id>', argument), idArgument('<by>', replacement)];
     return { execute: (client, { force }) => client.cluster.replace(id, replacementId, { force }) };
   };
   const lead: Subcommand = (argument) => {
-    const id = parseNodeId('<id>', argument);
+    const id = idArgument('<id>', argument);
     return { execute: (client) => client.cluster.lead(id) };
   };
   const setVoters: Subcommand = (argument = '') => {

@@ -2,8 +2,7 @@
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write } from '../io.js';
 import {
   addClientFlags,

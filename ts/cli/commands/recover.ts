@@ -4,8 +4,7 @@ import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 

@@ -10,8 +10,7 @@ import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { loadSettings } from '../config/load.js';
 import type { Peers } from '../config/option-types.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
 import { backupTotals } from './inspect.js';
 

@@ -3,8 +3,7 @@ import { type Command, Option as Flag } from 'commander';
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
 import { flagName, OPTIONS, type OptionGroup } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
 interface ServeFlags extends Readonly<Record<string, unknown>> {

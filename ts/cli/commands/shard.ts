@@ -4,13 +4,11 @@
 // The cluster places shards automatically, unless an operator has pinned one to specific nodes. A `Configuration` is a
 // numbered version of the list of shards and their nodes; it is not a Raft configuration.
 import type { Command } from 'commander';
-import { UINT32_MAX } from '../../base/limits.js';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT } from '../exit.js';
-import { type Io, write } from '../io.js';
+import { type CommandAction, EXIT } from '../exit.js';
+import { type Io, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
@@ -19,18 +17,16 @@ import {
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
   FORCE_FLAG,
+  idArgument,
   integerArgument,
   keyFromArgument,
 } from './client-options.js';
 
 interface ShardFlags extends ClientFlags {
-  readonly json?: boolean;
   readonly at?: string;
   readonly hexKey?: boolean;
   readonly force?: boolean;
 }
-
-const parseId = (name: string, argument: string): number => integerArgument(name, argument, 1, UINT32_MAX);
 
 /** Returns a warning if an operator has pinned the shard to fewer than three nodes. */
 function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
@@ -70,11 +66,8 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
         const configuration = await runClusterChange(flags, io, prepare(flags, command.args), timeoutMs);
         const warnings = configuration.shards.flatMap(underReplicationWarning);
         if (warnings.length > 0) await write(io.stderr, warnings.join(''));
-        const json = `${JSON.stringify(configurationJson(configuration), null, 2)}\n`;
-        await write(
-          io.stdout,
-          flags.json === true ? json : formatConfiguration(configuration, /* isCurrent */ flags.at === undefined),
-        );
+        const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
+        await writeResult(io, flags, configurationJson(configuration), text);
         return EXIT.ok;
       }),
     );
@@ -88,19 +81,19 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     return (client) => client.cluster.split(key, { force });
   };
   const move: Subcommand = ({ force }, [argument = '', ...nodes]) => {
-    const id = parseId('<shard>', argument);
-    const targetNodes = [...new Set(nodes.map((node) => parseId('<nodes>', node)))];
+    const id = idArgument('<shard>', argument);
+    const targetNodes = [...new Set(nodes.map((node) => idArgument('<nodes>', node)))];
     return (client) => client.cluster.move(id, targetNodes, { force });
   };
   const lead: Subcommand = (_, [argument = '', nodeArgument = '']) => {
-    const [id, node] = [parseId('<shard>', argument), parseId('<node>', nodeArgument)];
+    const [id, node] = [idArgument('<shard>', argument), idArgument('<node>', nodeArgument)];
     return async ({ cluster }) => {
       await cluster.lead(node, { shard: id });
       return cluster.shards();
     };
   };
   const release: Subcommand = ({ force }, [argument = '']) => {
-    const id = parseId('<shard>', argument);
+    const id = idArgument('<shard>', argument);
     return (client) => client.cluster.release(id, { force });
   };
   addSubcommand('list', 'list the nodes and the leader of each shard', list, DEFAULT_TIMEOUT_MS).option(

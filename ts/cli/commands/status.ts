@@ -4,32 +4,19 @@
 // group, the Raft group that stores the cluster's metadata. `shards` is absent from a status until the first split.
 
 import type { Command } from 'commander';
-import { formatCount } from '../../base/format.js';
+import { formatBytes, formatCount } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { parseClusterStatus } from '../../proto/status.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { formatBytes, formatTable, type Io, write } from '../io.js';
+import { formatTable, type Io, write, writeResult } from '../io.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
-import {
-  addClientFlags,
-  type ClientFlags,
-  resolveEndpoints,
-  resolveTimeout,
-  resolveTls,
-  resolveToken,
-  withClient,
-} from './client-options.js';
+import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints, withClient } from './client-options.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
-
-interface StatusFlags extends ClientFlags {
-  readonly json?: boolean;
-}
 
 const COLUMNS = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied', 'log', 'store'];
 /**
@@ -191,11 +178,8 @@ export function formatStatus(status: ClusterStatus): string {
  * yet accepts no client connections.
  */
 async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterStatus | undefined> {
-  const options = {
-    timeoutMs: Math.min(resolveTimeout(flags, io), HTTP_TIMEOUT_MS_MAX),
-    tls: resolveTls(flags, io),
-    token: resolveToken(flags, io),
-  };
+  const { timeoutMs, tls, token } = resolveConnection(flags, io);
+  const options = { timeoutMs: Math.min(timeoutMs, HTTP_TIMEOUT_MS_MAX), tls, token };
   const responses = await Promise.all(resolveEndpoints(flags, io).map((endpoint) => fetchStatus(endpoint, options)));
   const statuses = responses.flatMap((response) => response ?? []);
   const clusters = new Set(statuses.map(({ clusterId }) => clusterId).filter((cluster) => cluster !== ''));
@@ -239,18 +223,15 @@ async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<C
   }
 }
 
-async function status(flags: StatusFlags, io: Io): Promise<ExitCode> {
+async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
   const clusterStatus =
     (await fetchStatusOverHttp(flags, io)) ?? (await withClient(flags, io, (client) => client.status()));
-  await write(
-    io.stdout,
-    flags.json === true ? `${JSON.stringify(clusterStatus, null, 2)}\n` : formatStatus(clusterStatus),
-  );
+  await writeResult(io, flags, clusterStatus, formatStatus(clusterStatus));
   return EXIT.ok;
 }
 
 export function addStatusCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   addClientFlags(program.command('status').description('show the role and replication progress of every node'))
     .option('--json', 'print JSON')
-    .action((flags: StatusFlags) => run(() => status(flags, io)));
+    .action((flags: ClientFlags) => run(() => status(flags, io)));
 }

@@ -2,9 +2,8 @@
 // and whether the user may authenticate with a certificate.
 import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, UsageError } from '../exit.js';
-import { formatTable, type Io, write } from '../io.js';
+import { type CommandAction, EXIT, invalidValue, UsageError } from '../exit.js';
+import { formatTable, type Io, write, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
 
 /** For each quota, its flag and the description of its unit. */
@@ -26,7 +25,6 @@ interface UserFlags
     Partial<Record<keyof typeof QUOTA_FLAGS, string>> {
   readonly expires?: string;
   readonly retire?: string;
-  readonly json?: boolean;
 }
 
 interface CommandOutput {
@@ -84,11 +82,7 @@ function parseTokenTimes({ expires, retire }: UserFlags): TokenTimes {
     const [, count, unit = ''] = /^(\d{1,4})([smhd])$/.exec(text) ?? [];
     if (Number(count) >= min) return Number(count) * (UNIT_MS[unit] ?? 0);
     const reason = `it must be a number from ${min} to 9999 with a unit`;
-    throw new UsageError(
-      `invalid value ${JSON.stringify(text)} for ${flag}`,
-      reason,
-      'use a duration such as 90d, 12h, 5m or 30s',
-    );
+    throw invalidValue(flag, text, reason, 'use a duration such as 90d, 12h, 5m or 30s');
   };
   return { ttlMs: parseDuration('--expires', expires, 1), retireMs: parseDuration('--retire', retire, 0) };
 }
@@ -185,7 +179,7 @@ export function addUserCommand(program: Command, io: Io, run: (action: CommandAc
         const execute = prepare(flags, subcommand.args[0] ?? '', subcommand.args[1] ?? '');
         const { json, text, notice } = await withClient(flags, io, (client) => execute(client.users));
         if (notice !== undefined) await write(io.stderr, `eraft: ${notice}\n`);
-        await write(io.stdout, flags.json === true ? `${JSON.stringify(json, null, 2)}\n` : text);
+        await writeResult(io, flags, json, text);
         return EXIT.ok;
       }),
     );

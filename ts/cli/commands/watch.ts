@@ -4,8 +4,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write } from '../io.js';
 import {
   addClientFlags,

@@ -3,8 +3,7 @@ import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
 import type { Condition, TtlOptions } from '../../client/key-value.js';
-import type { CommandAction } from '../exit.js';
-import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
   addClientFlags,
@@ -16,7 +15,6 @@ import {
 } from './client-options.js';
 
 interface WriteFlags extends ClientFlags {
-  readonly json?: boolean;
   readonly hexKey?: boolean;
   readonly file?: string;
   readonly ttlMs?: string;

@@ -6,6 +6,7 @@ import { closestMatch } from '../../base/closest-match.js';
 import { formatBytes } from '../../base/format.js';
 import { fitToMemory, memoryLimitBytes } from '../../base/process-limits.js';
 import { UsageError } from '../exit.js';
+import { formatTable } from '../io.js';
 import { type OptionValue, secret } from './option-types.js';
 import { environmentVariableName, flagName, OPTIONS, type ServeOption } from './options.js';
 
@@ -185,11 +186,7 @@ export function formatSettings(settings: Settings): string {
     const formatted = value === undefined ? '-' : option.type.format(value);
     return [option.name, formatted, source] as const;
   });
-  const width = (column: 0 | 1): number => Math.max(...rows.map((row) => row[column].length));
-  const [nameWidth, valueWidth] = [width(0), width(1)];
-  return rows
-    .map(([name, value, source]) => `${name.padEnd(nameWidth)}  ${value.padEnd(valueWidth)}  ${source}\n`)
-    .join('');
+  return `${formatTable(rows).join('\n')}\n`;
 }
 
 /** Formats the effective settings as JSON, with secrets hidden. */
