@@ -5,6 +5,7 @@ import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import {
   decodeRaftFrame,
   encodeRaftFrame,
+  FrameReader,
   type OutgoingMessage,
   stampPeerFrameSequence,
 } from '../../ts/proto/peer-frames.js';
@@ -12,7 +13,6 @@ import { CONSISTENCY, decodeReadResult, decodeReadSummary, ReadKeyBuffer } from 
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
 import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
-import { FrameReader } from '../../ts/transport/frame-reader.js';
 import { BenchError } from '../lib/errors.js';
 import { batchOf, encodeIncrements, encodePuts, putBatches, sampleKeys, VALUE } from './batches.js';
 import { GROUP, StorageDriver } from './storage-driver.js';

@@ -7,7 +7,7 @@
 // the first split. A split moves keys to a new *child* shard. `sim.hub` is the simulated network.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NativeIncarnationStore } from '../../ts/storage/incarnation-store.js';
+import { loadAddon } from '../../ts/storage/native.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import {
   pauseApply,
@@ -201,7 +201,7 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
 
 test('a node rolled back to a snapshot of its running volume elects no leader that lacks its writes', async (t) => {
   // A simulated disk can be copied only while its node is down. A copy of a running node knows every incarnation.
-  t.mock.method(NativeIncarnationStore.prototype, 'has', () => true);
+  t.mock.method(loadAddon().Engine.prototype, 'hasIncarnation', () => true);
   await using sim = await Simulation.start({ seed: 945 });
   const leader = sim.waitForLeader();
   const [lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);

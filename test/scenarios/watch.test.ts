@@ -7,7 +7,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
 import type { Watch } from '../../ts/client/key-value.js';
-import { NativeStateMachine } from '../../ts/storage/state-machine.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors } from '../support/messages.js';
 import { seededTest, seeds } from '../support/seeds.js';
@@ -230,7 +229,8 @@ test('a watch keeps delivering changes while the disk of any one node is stalled
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
   await using harness = await ShardedHarness.open({ seed: 11, nodes: 1, splits: '' });
   await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 100 }));
-  t.mock.method(NativeStateMachine.prototype, 'findExpired', () => assert.fail('injected failure'));
+  const { stateMachine } = harness.sim.node(1).storage ?? assert.fail();
+  t.mock.method(stateMachine, 'findExpired', () => assert.fail('injected failure'));
   await harness.runFor(1_000);
   const { failure } = harness.sim.node(1);
   assert.equal(failure?.code, 'ERAFT_FAILED');

@@ -6,15 +6,14 @@
 //   which is saved in the directory. Peers remember these ids, so the node can notice that its directory lacks one.
 // - A wipe replaces the disk with an empty one.
 import { Incarnations } from '../../ts/multiraft/membership/incarnations.js';
+import { deleteMemoryDisk, type Storage } from '../../ts/storage/index.js';
 import {
   copyMemoryDisk,
   corruptMemoryDisk,
-  deleteMemoryDisk,
   injectStoreFailures,
   readMemoryDiskMembership,
-  type Storage,
   setMemoryDiskCapacity,
-} from '../../ts/storage/index.js';
+} from '../support/memory-disks.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 
 /** A saved copy of a data directory. */

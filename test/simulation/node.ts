@@ -19,9 +19,9 @@ import {
   type Storage,
   type StorageOptions,
   type StorageTuning,
-  setMemoryDiskSessionLimit,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
+import { setMemoryDiskSessionLimit } from '../support/memory-disks.js';
 import { parseBitRot, SimulatedDisk } from './disk.js';
 import { ObservedStorage } from './observed-storage.js';
 import { type ReplicaObserver, ReplicaTracker } from './replica-tracker.js';

@@ -11,14 +11,9 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import {
-  corruptMemoryDisk,
-  deleteMemoryDisk,
-  type Storage,
-  type StorageOptions,
-  setMemoryDiskCapacity,
-} from '../../ts/storage/index.js';
+import { deleteMemoryDisk, type Storage, type StorageOptions } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
+import { corruptMemoryDisk, setMemoryDiskCapacity } from '../support/memory-disks.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 import { errorWithCode } from './error-matcher.js';

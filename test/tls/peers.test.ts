@@ -10,7 +10,7 @@ import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { ReplicatedStateMachine, type Store } from '../../ts/index.js';
 import { encodeMembersRequest } from '../../ts/proto/members.js';
-import { encodeJoinFrame, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
+import { encodePeerFrame, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
 import type { TlsOptions } from '../../ts/tls/options.js';
 import { parseHostPort } from '../../ts/transport/address.js';
@@ -144,7 +144,7 @@ storeTest('a node joins under the id in its certificate, and that id cannot join
     address: await freeAddress(),
     ...toBuildInfo(BUILD),
   } as const;
-  const joinFrame = asFirstFrame(encodeJoinFrame(PEER_FRAME.joinRequest, encodeMembersRequest(joinRequest)));
+  const joinFrame = asFirstFrame(encodePeerFrame(PEER_FRAME.joinRequest, encodeMembersRequest(joinRequest)));
   for (const [tls, label] of [...WITHOUT_CERTIFICATE, ...(await impostorsOf(3))])
     assertGolden(`join request: ${label}`, peerRejectionReason(await sendAndReadReply(peers[1], tls, joinFrame)));
   const rejectionOf = (endpoint: string, tls: Pems | undefined): Promise<string> =>

@@ -11,12 +11,10 @@ export type Bytes = string | Uint8Array;
  */
 export type OwnedBytes = ReturnType<Uint8Array['slice']>;
 
-const nativeIsWellFormed = (String.prototype as { isWellFormed?: (this: string) => boolean }).isWellFormed;
-
 /** Returns whether `text` has no lone surrogate, and so survives a round trip through UTF-8. */
 export function isWellFormed(text: string): boolean {
-  if (nativeIsWellFormed !== undefined) return nativeIsWellFormed.call(text);
-  return !/\p{Surrogate}/u.test(text);
+  // Node.js 20 has this method, but the ES2023 type library does not.
+  return (text as string & { isWellFormed(): boolean }).isWellFormed();
 }
 
 /**

@@ -1,3 +1,5 @@
+import type { Clock } from './clock.js';
+
 /**
  * The destination of eraft's log output. Each method receives a short message and optional structured fields. `console`
  * satisfies this interface.
@@ -34,3 +36,13 @@ export const AUDIT_MESSAGE = 'audit';
 const noop = (): void => undefined;
 
 export const SILENT_LOGGER: Logger = { debug: noop, info: noop, warn: noop, error: noop };
+
+/** Returns a `warn` that logs at most once in ten seconds, for warnings that any remote host can cause. */
+export function throttledWarn(logger: Logger, clock: Clock): Logger['warn'] {
+  let loggedAt = Number.NEGATIVE_INFINITY;
+  return (message, fields) => {
+    if (clock.now() - loggedAt < 10_000) return;
+    loggedAt = clock.now();
+    logger.warn(message, fields);
+  };
+}

@@ -2,6 +2,7 @@ import { EraftError } from '../base/errors.js';
 import type { ClusterView } from '../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { decodeChangeRequest } from '../proto/change-frames.js';
+import { decodeBatchKind } from '../proto/command-batch.js';
 import {
   type ConsistencyReply,
   type ConsistencyRequest,
@@ -12,7 +13,6 @@ import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.j
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeReadSummary } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
-import { decodeBatchKind } from '../proto/txn.js';
 import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import type { PendingRequest } from './pending-request.js';
 import type { ScanHandler } from './reads/scan-handler.js';

@@ -5,6 +5,8 @@ import { BackupReply as WireBackupReply } from './generated/client/backup-reply.
 import { BackupRequest as WireBackupRequest } from './generated/client/backup-request.js';
 import { CompactReply as WireCompactReply } from './generated/client/compact-reply.js';
 import { CompactRequest as WireCompactRequest } from './generated/client/compact-request.js';
+import { readJson } from './json-frames.js';
+import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
 import { malformed, TableReader } from './table-reader.js';
 
 export interface BackupRequest {
@@ -38,12 +40,9 @@ export function encodeBackupRequest(
   group = META_GROUP,
 ): Uint8Array {
   const builder = new Builder(64);
-  WireBackupRequest.startBackupRequest(builder);
-  WireBackupRequest.addBackup(builder, BigInt(backupId));
-  WireBackupRequest.addNode(builder, node);
-  WireBackupRequest.addChunkIndex(builder, chunkIndex);
-  WireBackupRequest.addCrossShardSnapshot(builder, BigInt(crossShardSnapshotId));
-  builder.finish(WireBackupRequest.endBackupRequest(builder));
+  builder.finish(
+    WireBackupRequest.createBackupRequest(builder, BigInt(backupId), node, chunkIndex, BigInt(crossShardSnapshotId)),
+  );
   return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -55,10 +54,7 @@ export function decodeBackupRequest(body: Uint8Array): BackupRequest {
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {
   const builder = new Builder(reply.data.length + 64);
   const data = WireBackupReply.createDataVector(builder, reply.data);
-  WireBackupReply.startBackupReply(builder);
-  WireBackupReply.addNode(builder, reply.node);
-  WireBackupReply.addData(builder, data);
-  builder.finish(WireBackupReply.endBackupReply(builder));
+  builder.finish(WireBackupReply.createBackupReply(builder, reply.node, data));
   return encodeFrame(FRAME.backupChunk, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -89,9 +85,7 @@ export interface Compaction {
 /** @param jobId - Identifies the compaction. The client repeats the request with the same id to poll its progress. */
 export function encodeCompactRequest(jobId: number): Uint8Array {
   const builder = new Builder(64);
-  WireCompactRequest.startCompactRequest(builder);
-  WireCompactRequest.addJob(builder, BigInt(jobId));
-  builder.finish(WireCompactRequest.endCompactRequest(builder));
+  builder.finish(WireCompactRequest.createCompactRequest(builder, BigInt(jobId)));
   return encodeFrame(FRAME.compact, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -102,28 +96,16 @@ export function decodeCompactRequest(body: Uint8Array): number {
 export function encodeCompactReply(compactions: readonly Compaction[], group: number, requestId: number): Uint8Array {
   const builder = new Builder(256);
   const json = builder.createString(JSON.stringify(compactions));
-  WireCompactReply.startCompactReply(builder);
-  WireCompactReply.addJson(builder, json);
-  builder.finish(WireCompactReply.endCompactReply(builder));
+  builder.finish(WireCompactReply.createCompactReply(builder, json));
   return encodeFrame(FRAME.compactReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 const JSON_BYTES_MAX = 1024 * 1024;
+const isCompactionList = isListOf(hasFields({ node: isNumber, state: isString() }));
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeCompactReply(body: Uint8Array): readonly Compaction[] {
-  let compactions: unknown;
-  try {
-    compactions = JSON.parse(new TableReader(body).string(0, JSON_BYTES_MAX));
-  } catch {
-    throw malformed('the compaction reply is not valid JSON');
-  }
-  if (!Array.isArray(compactions) || !compactions.every(isCompaction))
-    throw malformed('the compaction reply lacks required fields');
-  return compactions;
-}
-
-function isCompaction(value: unknown): value is Compaction {
-  const { node, state } = (value ?? {}) as Partial<Compaction>;
-  return typeof node === 'number' && typeof state === 'string';
+  const compactions = readJson(new TableReader(body).string(0, JSON_BYTES_MAX));
+  if (!isCompactionList(compactions)) throw malformed('the compaction reply lacks required fields');
+  return compactions as Compaction[];
 }

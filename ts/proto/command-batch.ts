@@ -277,6 +277,20 @@ export function decodeBatchSummary(body: Uint8Array): BatchSummary {
   return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
 }
 
+/**
+ * Classifies a batch as ordinary writes, a cross-shard transaction, or steps of two-phase commit. Checking the first
+ * command suffices, because the state machine rejects mixed batches.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
+export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' | 'txnStep' {
+  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  if (count === 0) return 'singleShard';
+  const kind = body[start] ?? 0;
+  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'txnStep';
+  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
+}
+
 /** Returns the batch's session secret as 16 hex digits. Used by tools and tests. */
 export function decodeSecret(body: Uint8Array): string {
   return new TableReader(body).hex(3);

@@ -124,12 +124,7 @@ export function encodeLeader(leader: Leader, endpoints: string, group: number): 
   const builder = new Builder(256);
   const endpointsOffset = builder.createString(endpoints);
   const address = builder.createString(leader.address);
-  WireLeader.startLeader(builder);
-  WireLeader.addNode(builder, leader.id);
-  WireLeader.addAddress(builder, address);
-  WireLeader.addEndpoints(builder, endpointsOffset);
-  WireLeader.addRemoved(builder, leader.removed === true);
-  builder.finish(WireLeader.endLeader(builder));
+  builder.finish(WireLeader.createLeader(builder, leader.id, address, endpointsOffset, leader.removed === true));
   return encodeFrame(FRAME.leader, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -142,9 +137,7 @@ export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: s
 
 export function encodeCloseReadSnapshot(snapshotId: number, group: number, requestId: number): Uint8Array {
   const builder = new Builder(64);
-  WireCloseReadSnapshot.startCloseReadSnapshot(builder);
-  WireCloseReadSnapshot.addSnapshot(builder, BigInt(snapshotId));
-  builder.finish(WireCloseReadSnapshot.endCloseReadSnapshot(builder));
+  builder.finish(WireCloseReadSnapshot.createCloseReadSnapshot(builder, BigInt(snapshotId)));
   return encodeFrame(FRAME.closeReadSnapshot, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
@@ -159,9 +152,7 @@ export function decodeCloseReadSnapshot(body: Uint8Array): number {
 export function encodeStatusReply(json: string, group: number, requestId: number): Uint8Array {
   const builder = new Builder(json.length + 64);
   const jsonOffset = builder.createString(json);
-  WireStatusReply.startStatusReply(builder);
-  WireStatusReply.addJson(builder, jsonOffset);
-  builder.finish(WireStatusReply.endStatusReply(builder));
+  builder.finish(WireStatusReply.createStatusReply(builder, jsonOffset));
   return encodeFrame(FRAME.statusReply, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 

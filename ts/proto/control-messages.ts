@@ -6,6 +6,7 @@
 
 import { UINT32_MAX } from '../base/limits.js';
 import { isVerdict, type Verdict } from './consistency.js';
+import { readJson } from './json-frames.js';
 import {
   hasFields,
   isBoolean,
@@ -15,7 +16,7 @@ import {
   isString,
   type Validator,
 } from './json-validators.js';
-import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
+import { encodePeerFrame, PEER_FRAME } from './peer-frames.js';
 import type { DurablePosition } from './peer-hello.js';
 import { isOrigin, type ShardOrigin } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -196,20 +197,12 @@ export function encodeControlMessages(messages: readonly ControlMessage[]): read
 }
 
 function buildFrame(serialized: readonly string[]): Uint8Array {
-  const json = Buffer.from(`[${serialized.join()}]`);
-  const frame = new Uint8Array(PEER_PREFIX_BYTES + json.length);
-  frame.set(json, PEER_PREFIX_BYTES);
-  return sealPeerFrame(frame, PEER_FRAME.controlMessages, /* tailBytes */ 0);
+  return encodePeerFrame(PEER_FRAME.controlMessages, Buffer.from(`[${serialized.join()}]`));
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeControlMessages(json: Uint8Array): readonly ControlMessage[] {
-  let messages: unknown;
-  try {
-    messages = JSON.parse(Buffer.from(json.buffer, json.byteOffset, json.length).toString());
-  } catch {
-    throw malformed('the control messages are not valid JSON');
-  }
+  const messages = readJson(Buffer.from(json.buffer, json.byteOffset, json.length).toString());
   if (!Array.isArray(messages) || messages.length > MESSAGES_PER_FRAME_MAX || !messages.every(isControlMessage))
     throw malformed('invalid control messages');
   return messages;
@@ -261,15 +254,17 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
   readClock: CLOCK_REQUEST_FIELDS,
   clock: { ...CLOCK_REQUEST_FIELDS, unixMs: isNonNegativeInteger },
   descriptor: {
-    ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
-    ...{
-      nodes: isNodeList,
-      learners: isNodeList,
-      leader: isNonNegativeInteger,
-      hasSteppedDown: isBoolean,
-      bytes: isNonNegativeInteger,
-      confIndex: isNonNegativeInteger,
-    },
+    term: isNonNegativeInteger,
+    index: isNonNegativeInteger,
+    start: isKey,
+    end: isKey,
+    system: isBoolean,
+    nodes: isNodeList,
+    learners: isNodeList,
+    leader: isNonNegativeInteger,
+    hasSteppedDown: isBoolean,
+    bytes: isNonNegativeInteger,
+    confIndex: isNonNegativeInteger,
     origin: isOptional(isOrigin),
     verdict: isOptional(isVerdict),
   },

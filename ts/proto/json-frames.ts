@@ -8,20 +8,22 @@ import { malformed, TableReader } from './table-reader.js';
 export function encodeJson(content: object, kind: number, group: number, request: number): Uint8Array {
   const builder = new Builder(512);
   const json = builder.createString(JSON.stringify(content));
-  JsonBody.startJsonBody(builder);
-  JsonBody.addJson(builder, json);
-  builder.finish(JsonBody.endJsonBody(builder));
+  builder.finish(JsonBody.createJsonBody(builder, json));
   return encodeFrame(kind, group, request, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 /** @throws ERAFT_BAD_REQUEST if the body is not a JSON object, or is longer than `bytesMax`. */
 export function decodeJson(body: Uint8Array, bytesMax: number): object {
-  const json = new TableReader(body).string(0, bytesMax);
-  try {
-    const content: unknown = JSON.parse(json);
-    if (typeof content === 'object' && content !== null) return content;
-  } catch {
-    // Fall through to the error below.
-  }
+  const content = readJson(new TableReader(body).string(0, bytesMax));
+  if (typeof content === 'object' && content !== null) return content;
   throw malformed('the body is not a JSON object');
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function readJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw malformed('the body is not valid JSON');
+  }
 }

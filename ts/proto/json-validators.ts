@@ -1,8 +1,10 @@
 // Validators that check whether JSON from another process matches its declared type. Unlisted fields are ignored.
+import { malformed } from './table-reader.js';
 
 export type Validator = (value: unknown) => boolean;
 
 export const isNonNegativeInteger: Validator = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+export const isNumber: Validator = (value) => typeof value === 'number';
 export const isBoolean: Validator = (value) => typeof value === 'boolean';
 
 export function isString(lengthMax = Number.POSITIVE_INFINITY): Validator {
@@ -23,4 +25,10 @@ export function hasFields(fields: Readonly<Record<string, Validator>>): Validato
     typeof value === 'object' &&
     value !== null &&
     validators.every(([name, validator]) => validator(Reflect.get(value, name)));
+}
+
+/** @throws ERAFT_BAD_REQUEST unless `value` is an integer from 1 to `max`. */
+export function requireInteger(value: unknown, max: number, name = 'a number in the request'): number {
+  if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
+  throw malformed(`${name} must be an integer from 1 to ${max}`);
 }

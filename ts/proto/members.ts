@@ -6,7 +6,15 @@ import { UINT32_MAX } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
-import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
+import {
+  hasFields,
+  isBoolean,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  requireInteger,
+} from './json-validators.js';
 import { type Forceable, readForce } from './placement.js';
 import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
@@ -140,11 +148,7 @@ export function encodeMembersReply(reply: MembersReply, group: number, requestId
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeMembersRequest(body: Uint8Array): MembersRequest {
   const fields = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
-  const readInteger = (name: string, max: number): number => {
-    const value = fields[name];
-    if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
-    throw malformed(`${name} must be an integer from 1 to ${max}`);
-  };
+  const readInteger = (name: string, max: number): number => requireInteger(fields[name], max, name);
   switch (fields.type) {
     case 'list':
       return { type: 'list' };

@@ -9,8 +9,7 @@ import type { Labels } from '../base/labels.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { u32At } from './integers.js';
-import { finishPeerFrame } from './peer-frame-builder.js';
-import { PEER_FRAME } from './peer-frames.js';
+import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
 /** A directory id: the random id that a data directory receives when it is created, as 16 hex digits. */
@@ -141,11 +140,11 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
 export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): Uint8Array {
   const builder = new Builder(256);
   const reasonOffset = builder.createString(truncateReason(reason));
-  RefusalTable.startRefusal(builder);
-  RefusalTable.addCode(builder, ERRORS[code].wire);
-  RefusalTable.addSubjectNode(builder, subjectNode);
-  RefusalTable.addReason(builder, reasonOffset);
-  return finishPeerFrame(builder, RefusalTable.endRefusal(builder), PEER_FRAME.refusal);
+  return finishPeerFrame(
+    builder,
+    RefusalTable.createRefusal(builder, ERRORS[code].wire, subjectNode, reasonOffset),
+    PEER_FRAME.refusal,
+  );
 }
 
 /** @throws ERAFT_BAD_REQUEST */

@@ -4,7 +4,15 @@
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
-import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';
+import {
+  hasFields,
+  isBoolean,
+  isListOf,
+  isNonNegativeInteger,
+  isOptional,
+  isString,
+  requireInteger,
+} from './json-validators.js';
 import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table-reader.js';
 
@@ -149,11 +157,6 @@ export function decodeConfiguration(body: Uint8Array): Configuration {
   const configuration = decodeJson(body, JSON_BYTES_MAX) as Configuration;
   if (isConfiguration(configuration)) return configuration;
   throw malformed('invalid shard configuration');
-}
-
-function requireInteger(value: unknown, max: number): number {
-  if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
-  throw malformed(`expected an integer from 1 to ${max}`);
 }
 
 /** Returns whether both lists have the same nodes, in any order. */

@@ -5,6 +5,7 @@ import { Builder } from 'flatbuffers';
 import { compareBytes } from '../base/bytes.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
+import { ShardHeader } from './generated/client/shard-header.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
 import { u16At, u32At } from './integers.js';
 import { malformed, type Span, TableReader } from './table-reader.js';
@@ -80,17 +81,10 @@ export function encodeShardMap(map: ShardMap, group: number, requestId: number):
   for (let i = map.shards.length - 1; i >= 0; i--) {
     const { start, group: shardGroup } = map.shards[i] ?? { start: NO_BYTES, group: 0 };
     const prefixLength = prefixLengths[i] ?? 0;
-    builder.prep(4, SHARD_HEADER_BYTES);
-    builder.writeInt16(start.length - prefixLength);
-    builder.writeInt16(prefixLength);
-    builder.writeInt32(shardGroup);
+    ShardHeader.createShardHeader(builder, shardGroup, prefixLength, start.length - prefixLength);
   }
   const shards = builder.endVector();
-  Wire.startShardMap(builder);
-  Wire.addVersion(builder, BigInt(map.version));
-  Wire.addShards(builder, shards);
-  Wire.addData(builder, data);
-  builder.finish(Wire.endShardMap(builder));
+  builder.finish(Wire.createShardMap(builder, BigInt(map.version), shards, data));
   return encodeFrame(FRAME.shardMap, group, requestId, /* deadlineMs */ 0, builder.asUint8Array());
 }
 

@@ -6,8 +6,7 @@ import { Builder } from 'flatbuffers';
 import { SnapshotAck as AckTable } from './generated/peer/snapshot-ack.js';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
-import { finishPeerFrame } from './peer-frame-builder.js';
-import { PEER_FRAME } from './peer-frames.js';
+import { finishPeerFrame, PEER_FRAME } from './peer-frames.js';
 import { malformed, TableReader } from './table-reader.js';
 
 const TEXT_BYTES_MAX = 1024;
@@ -89,12 +88,11 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
 export function encodeSnapshotAck({ group, transferId, nextChunk, rejection }: SnapshotAck): Uint8Array {
   const builder = new Builder(128);
   const rejectionOffset = builder.createString(rejection.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
-  AckTable.startSnapshotAck(builder);
-  AckTable.addTransfer(builder, BigInt(transferId));
-  AckTable.addNext(builder, nextChunk);
-  AckTable.addRejection(builder, rejectionOffset);
-  AckTable.addGroup(builder, group);
-  return finishPeerFrame(builder, AckTable.endSnapshotAck(builder), PEER_FRAME.snapshotAck);
+  return finishPeerFrame(
+    builder,
+    AckTable.createSnapshotAck(builder, BigInt(transferId), nextChunk, rejectionOffset, group),
+    PEER_FRAME.snapshotAck,
+  );
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -111,11 +109,12 @@ export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */
 export function encodeSnapshotChunk({ group, transferId, chunkIndex }: SnapshotChunk, tailBytes: number): Uint8Array {
   const builder = new Builder(64);
-  ChunkTable.startSnapshotChunk(builder);
-  ChunkTable.addTransfer(builder, BigInt(transferId));
-  ChunkTable.addNumber(builder, chunkIndex);
-  ChunkTable.addGroup(builder, group);
-  return finishPeerFrame(builder, ChunkTable.endSnapshotChunk(builder), PEER_FRAME.snapshotChunk, tailBytes);
+  return finishPeerFrame(
+    builder,
+    ChunkTable.createSnapshotChunk(builder, BigInt(transferId), chunkIndex, group),
+    PEER_FRAME.snapshotChunk,
+    tailBytes,
+  );
 }
 
 /** @throws ERAFT_BAD_REQUEST */

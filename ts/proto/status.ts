@@ -5,6 +5,8 @@
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
+import { readJson } from './json-frames.js';
+import { hasFields, isBoolean, isListOf, isNumber, isString } from './json-validators.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
 import type { Vitals } from './vitals.js';
@@ -214,34 +216,13 @@ export interface ClusterStatus {
  * @throws ERAFT_BAD_REQUEST if it is not a `ClusterStatus`.
  */
 export function parseClusterStatus(json: string): ClusterStatus {
-  let value: unknown;
-  try {
-    value = JSON.parse(json);
-  } catch {
-    throw malformed('the status is not valid JSON');
-  }
+  const value = readJson(json);
   if (!isClusterStatus(value)) throw malformed('the status lacks required fields');
-  return value;
+  return value as ClusterStatus;
 }
 
-function isClusterStatus(value: unknown): value is ClusterStatus {
-  if (!isObject(value)) return false;
-  const leader = value.leader;
-  if (typeof value.clusterId !== 'string' || !(leader === null || typeof leader === 'number')) return false;
-  const nodes = value.nodes;
-  return Array.isArray(nodes) && nodes.every(isNodeStatus);
-}
-
-function isNodeStatus(value: unknown): value is NodeStatus {
-  return (
-    isObject(value) &&
-    typeof value.id === 'number' &&
-    typeof value.address === 'string' &&
-    typeof value.reachable === 'boolean' &&
-    typeof value.role === 'string'
-  );
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
-}
+const isClusterStatus = hasFields({
+  clusterId: isString(),
+  leader: (leader) => leader === null || isNumber(leader),
+  nodes: isListOf(hasFields({ id: isNumber, address: isString(), reachable: isBoolean, role: isString() })),
+});

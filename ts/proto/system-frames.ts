@@ -3,6 +3,7 @@
 // after the first split has moved those away. The exception is the key `users`, which holds the user accounts and can
 // exist before that split.
 import { Builder } from 'flatbuffers';
+import { COMMAND } from './command-batch.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
@@ -14,7 +15,8 @@ export type SystemCommand =
   | { readonly delete: string }
   | { readonly increment: string };
 
-const COMMAND_KIND = { put: 1, delete: 3, increment: 4, transact: 6, users: 15, absent: 19 } as const;
+/** The command that replaces the user accounts. It is valid only in a system batch. */
+const USERS_COMMAND = 15;
 /** The system key that counts the group ids assigned to splits. The highest id is `FIRST_SHARD` plus its value. */
 export const GROUP_COUNTER_KEY = 'groups';
 
@@ -48,7 +50,7 @@ export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAb
   const rawCommands = commands.map(toRawCommand);
   if (requiredAbsentKey === '') return encodeBatch(rawCommands, 0);
   return encodeBatch(
-    [{ kind: COMMAND_KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
+    [{ kind: COMMAND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands],
     rawCommands.length + 1,
   );
 }
@@ -65,7 +67,7 @@ export function encodeUsersScan(keysOnly: boolean): Uint8Array {
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
 export function encodeUsersWrite(revision: number, value: string): Uint8Array {
-  return encodeBatch([{ kind: COMMAND_KIND.users, key: '', value, number: revision }], 0);
+  return encodeBatch([{ kind: USERS_COMMAND, key: '', value, number: revision }], 0);
 }
 
 function encodeScan(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
@@ -85,9 +87,9 @@ function encodeScan(first: string, end: string, limit: number, reverse: boolean,
 }
 
 function toRawCommand(command: SystemCommand): RawCommand {
-  if ('put' in command) return { kind: COMMAND_KIND.put, key: command.put, value: command.value, number: 0 };
-  if ('delete' in command) return { kind: COMMAND_KIND.delete, key: command.delete, value: '', number: 0 };
-  return { kind: COMMAND_KIND.increment, key: command.increment, value: '', number: 1 };
+  if ('put' in command) return { kind: COMMAND.put, key: command.put, value: command.value, number: 0 };
+  if ('delete' in command) return { kind: COMMAND.delete, key: command.delete, value: '', number: 0 };
+  return { kind: COMMAND.increment, key: command.increment, value: '', number: 1 };
 }
 
 /**
@@ -106,7 +108,7 @@ function encodeBatch(rawCommands: readonly RawCommand[], subcommandCount: number
     CommandHeader.createCommandHeader(builder, kind, 0, 0, ...lengths, 0, BigInt(number));
   }
   if (subcommandCount > 0)
-    CommandHeader.createCommandHeader(builder, COMMAND_KIND.transact, 0, subcommandCount, 0, 0, 0, 0n);
+    CommandHeader.createCommandHeader(builder, COMMAND.transact, 0, subcommandCount, 0, 0, 0, 0n);
   const commands = builder.endVector();
   CommandBatch.startCommandBatch(builder);
   CommandBatch.addCommands(builder, commands);

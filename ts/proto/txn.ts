@@ -7,8 +7,8 @@
 
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { KeyedMap } from '../base/keyed-hash.js';
-import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
-import { malformed, TableReader } from './table-reader.js';
+import { COMMAND, COMMAND_FLAG, decodeCommands } from './command-batch.js';
+import { malformed } from './table-reader.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;
@@ -28,20 +28,6 @@ export const LOCK_PRIORITY_BYTES = 14;
  * unless it has already proposed the transaction. Such a step never enters a log.
  */
 export const DECIDE_FLAG_WOUND = 1;
-
-/**
- * Classifies a batch as ordinary writes, a cross-shard transaction, or steps of two-phase commit. Checking the first
- * command suffices, because the state machine rejects mixed batches.
- *
- * @throws ERAFT_BAD_REQUEST
- */
-export function decodeBatchKind(body: Uint8Array): 'singleShard' | 'crossShard' | 'txnStep' {
-  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
-  if (count === 0) return 'singleShard';
-  const kind = body[start] ?? 0;
-  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'txnStep';
-  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'singleShard' : 'crossShard';
-}
 
 /**
  * Returns the keys of a batch. A key maps to true if any command needs its current value or revision, and to false if

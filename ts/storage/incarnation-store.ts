@@ -1,5 +1,3 @@
-import { callNative, type Engine } from './native.js';
-
 /**
  * The persistent state for rollback detection: noticing that a node's data directory was replaced by an older copy,
  * which may lack votes or entries that the node has acknowledged.
@@ -25,31 +23,4 @@ export interface IncarnationStore {
    * again and calls `Storage.setRepaired`. The write is asynchronous, and is retried until it succeeds.
    */
   setRollbackSuspected(reason: string): void;
-}
-
-/** Implemented by the Rust storage engine. `callNative` converts its errors to `EraftError`. */
-export class NativeIncarnationStore implements IncarnationStore {
-  readonly current: string;
-  readonly #engine: Engine;
-
-  constructor(engine: Engine) {
-    this.#engine = engine;
-    this.current = engine.incarnation();
-  }
-
-  has(incarnation: string): boolean {
-    return this.#engine.hasIncarnation(incarnation);
-  }
-
-  membershipRecord(): Uint8Array {
-    return this.#engine.membershipRecord();
-  }
-
-  setMembershipRecord(record: Uint8Array): void {
-    callNative(() => this.#engine.setMembershipRecord(record));
-  }
-
-  setRollbackSuspected(reason: string): void {
-    callNative(() => this.#engine.setRollbackSuspected(reason));
-  }
 }

@@ -17,20 +17,10 @@ export {
   RECORD_INFO_LENGTH,
   RECORD_KINDS,
 } from './log-store.js';
-export {
-  // In-memory disks with fault injection, for the simulator.
-  copyMemoryDisk,
-  corruptMemoryDisk,
-  deleteMemoryDisk,
-  injectStoreFailures,
-  readMemoryDiskMembership,
-  setMemoryDiskCapacity,
-  setMemoryDiskSessionLimit,
-} from './memory-disks.js';
 // Returns the CPU helpers for busy polling, such as yielding to another thread. It is exported here only because they
 // are part of the same native addon.
 export { loadOsScheduler } from './native.js';
-export { attachStorage, openStorage } from './native-storage.js';
+export { attachStorage, deleteMemoryDisk, openStorage } from './native-storage.js';
 export {
   type InspectedDataDir,
   type InspectedLog,

@@ -1,5 +1,3 @@
-import { callNative, type Engine } from './native.js';
-
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
 /** The kinds of log entry: a new leader's empty entry, client commands, a membership change and a shard split. */
@@ -105,67 +103,4 @@ export interface LogStore {
    * are deleted.
    */
   compactedIndex(group: number): number;
-}
-
-export class NativeLogStore implements LogStore {
-  readonly #engine: Engine;
-  #hasUnstartedWrite = false;
-
-  constructor(engine: Engine) {
-    this.#engine = engine;
-  }
-
-  verifyBatch(bytes: Uint8Array, start: number, end: number): number {
-    return this.#engine.verifyBatch(bytes, start, end);
-  }
-
-  sealRecord(
-    buffer: Uint8Array,
-    start: number,
-    payloadEnd: number,
-    kind: number,
-    group: number,
-    index: number,
-    term: number,
-    time: number,
-    firstRevision: number,
-    count: number,
-  ): number {
-    return this.#engine.sealRecord(buffer, start, payloadEnd, kind, group, index, term, time, firstRevision, count);
-  }
-
-  inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number {
-    return callNative(() => this.#engine.inspectRecords(buffer, start, end, out));
-  }
-
-  submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
-    this.#hasUnstartedWrite = true;
-    return callNative(() => this.#engine.submit(buffer, start, end, hardStates, hardStateCount));
-  }
-
-  startWrite(): void {
-    if (!this.#hasUnstartedWrite) return;
-    this.#hasUnstartedWrite = false;
-    callNative(() => this.#engine.startWrite());
-  }
-
-  saveConf(group: number, index: number, conf: Uint8Array): number {
-    return callNative(() => this.#engine.saveConf(group, index, conf));
-  }
-
-  readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number {
-    return callNative(() => this.#engine.readTail(group, from, to, maxBytes, out, outStart));
-  }
-
-  fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void {
-    callNative(() => this.#engine.readFromDisk(group, from, to, maxBytes, tag));
-  }
-
-  compact(group: number, index: number): void {
-    callNative(() => this.#engine.allowCompaction(group, index));
-  }
-
-  compactedIndex(group: number): number {
-    return callNative(() => this.#engine.compacted(group));
-  }
 }

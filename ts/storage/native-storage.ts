@@ -1,29 +1,21 @@
-// Implements `Storage` with the native addon. The methods are documented in storage.ts.
+// Implements `Storage` by binding the native addon's methods to the interfaces that document them (see storage.ts).
 //
 // The addon queues two kinds of output: the *results* of committed commands, and the *responses* to asynchronous
 // operations such as disk reads. A response carries its operation's *tag*, a request id that the caller chose.
 
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
-import { type IncarnationStore, NativeIncarnationStore } from './incarnation-store.js';
-import { type LogStore, NativeLogStore } from './log-store.js';
+import type { IncarnationStore } from './incarnation-store.js';
+import type { LogStore } from './log-store.js';
 import { callNative, type Engine, loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
-import { NativeSnapshotStore, type SnapshotStore } from './snapshot-store.js';
-import { NativeStateMachine, type StateMachine } from './state-machine.js';
-import type {
-  DiskFault,
-  DurableLog,
-  GroupRecovery,
-  ReplicaTombstone,
-  SplitChild,
-  Storage,
-  StorageDigest,
-  StorageIdentity,
-  StorageProgress,
-  StorageStats,
-} from './storage.js';
+import type { SnapshotStore } from './snapshot-store.js';
+import type { StateMachine } from './state-machine.js';
+import type { Storage, StorageProgress } from './storage.js';
 
-/** The number of values that the addon's `poll` writes. `NativeStorage.poll` shows their order. */
+/** An empty Raft configuration tells the storage engine to keep the one that the snapshot contains. */
+const NO_CONF = new Uint8Array(0);
+
+/** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
 const PROGRESS_FIELD_COUNT = 13;
 
 /**
@@ -35,7 +27,7 @@ const PROGRESS_FIELD_COUNT = 13;
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   const callback = new ProgressCallback(options.onProgress);
   try {
-    return new NativeStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback);
+    return bindStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback);
   } catch (error) {
     throw toEraftError(error);
   }
@@ -50,7 +42,12 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
  */
 export function attachStorage(token: number, onProgress: () => void): Storage {
   const callback = new ProgressCallback(onProgress);
-  return callNative(() => new NativeStorage(loadAddon().Engine.attach(token, callback.invoke), callback));
+  return callNative(() => bindStorage(loadAddon().Engine.attach(token, callback.invoke), callback));
+}
+
+/** Deletes an in-memory disk (`StorageOptions.memoryDisk`) that is no longer in use. */
+export function deleteMemoryDisk(name: string): void {
+  loadAddon().Engine.deleteMemoryDisk(name);
 }
 
 /**
@@ -70,19 +67,66 @@ class ProgressCallback {
   }
 }
 
-class NativeStorage implements Storage {
-  readonly log: LogStore;
-  readonly stateMachine: StateMachine;
-  readonly snapshots: SnapshotStore;
-  /** Records each start (incarnation) of this data directory, to detect that an older copy was put back. */
-  readonly incarnations: IncarnationStore;
-  /** Identifies this storage within the process, for `attachStorage`. */
-  readonly token: number;
-  readonly #engine: Engine;
-  readonly #callback: ProgressCallback;
-  readonly #pollBuffer = new Float64Array(PROGRESS_FIELD_COUNT);
-  /** Reused by each `poll`. `StorageProgress` in storage.ts describes the fields. */
-  readonly #progress: StorageProgress = {
+/** Binds a method of the addon that can fail with an eraft error code, so that it throws an `EraftError`. */
+function bind<A extends unknown[], R>(engine: Engine, method: (...args: A) => R): (...args: A) => R {
+  return (...args) => {
+    try {
+      return method.apply(engine, args);
+    } catch (error) {
+      throw toEraftError(error);
+    }
+  };
+}
+
+function bindStorage(engine: Engine, callback: ProgressCallback): Storage {
+  let closing: Promise<void> | undefined;
+  const storage = {
+    log: bindLog(engine),
+    stateMachine: bindStateMachine(engine),
+    snapshots: bindSnapshots(engine),
+    incarnations: bindIncarnations(engine),
+    token: engine.token,
+    identity: engine.identity(),
+    poll: bindPoll(engine),
+    recoveredGroups: engine.groups.bind(engine),
+    takeSplitChildren: bind(engine, engine.takeSplitChildren),
+    hasUnreportedSplitChild: bind(engine, engine.hasUnreportedSplitChild),
+    removeReplica: bind(engine, engine.removeGroup),
+    tombstones: bind(engine, engine.tombstones),
+    takeResponses: engine.takeResponses.bind(engine),
+    setRepaired: bind(engine, engine.setRepaired),
+    stats: bind(engine, engine.stats),
+    digest: bind(engine, engine.digest),
+    alterValue: bind(engine, engine.alterValue),
+    durableLog: bind(engine, engine.durable),
+    step: bind(engine, engine.step),
+    setNow: engine.setNow.bind(engine),
+    crash: bind(engine, engine.crash),
+    failOperation: bind(engine, engine.failOperation),
+    setCapacity: bind(engine, engine.setCapacity),
+    failure(): EraftError | undefined {
+      const message = engine.failure();
+      if (message === null) return undefined;
+      const code = errorCodeFromWire(storage.poll().failureCode) ?? 'ERAFT_FAILED';
+      // Writes that were in progress at the failure may or may not be durable.
+      return new EraftError(code, message, { outcome: 'unknown' });
+    },
+    markInitialized(): void {
+      callNative(() => engine.markInitialized());
+      storage.identity = engine.identity();
+    },
+    close(): Promise<void> {
+      callback.disable();
+      closing ??= engine.close();
+      return closing;
+    },
+  };
+  return storage;
+}
+
+function bindPoll(engine: Engine): Storage['poll'] {
+  const values = new Float64Array(PROGRESS_FIELD_COUNT);
+  const progress: StorageProgress = {
     durableSeq: 0,
     durableHardStateSeq: 0,
     failureCode: 0,
@@ -97,51 +141,8 @@ class NativeStorage implements Storage {
     flushCount: 0,
     splitCount: 0,
   };
-  #identity: StorageIdentity;
-  #closing: Promise<void> | undefined;
-
-  constructor(engine: Engine, callback: ProgressCallback) {
-    this.#engine = engine;
-    this.#callback = callback;
-    this.log = new NativeLogStore(engine);
-    this.stateMachine = new NativeStateMachine(engine);
-    this.snapshots = new NativeSnapshotStore(engine);
-    this.incarnations = new NativeIncarnationStore(engine);
-    this.token = engine.token;
-    this.#identity = engine.identity();
-  }
-
-  get identity(): StorageIdentity {
-    return this.#identity;
-  }
-
-  recoveredGroups(): readonly GroupRecovery[] {
-    return this.#engine.groups();
-  }
-
-  /** Returns the Raft groups that shard splits have created since the last call. */
-  takeSplitChildren(): readonly SplitChild[] {
-    return callNative(() => this.#engine.takeSplitChildren());
-  }
-
-  /** Returns whether `takeSplitChildren` has a group to return. */
-  hasUnreportedSplitChild(): boolean {
-    return callNative(() => this.#engine.hasUnreportedSplitChild());
-  }
-
-  removeReplica(group: number, replicaId: number, tag: number): void {
-    callNative(() => this.#engine.removeGroup(group, replicaId, tag));
-  }
-
-  /** Returns the durable marks of the replicas that were removed from this node. */
-  tombstones(): readonly ReplicaTombstone[] {
-    return callNative(() => this.#engine.tombstones());
-  }
-
-  poll(): StorageProgress {
-    const values = this.#pollBuffer;
-    this.#engine.poll(values);
-    const progress = this.#progress;
+  return () => {
+    engine.poll(values);
     progress.durableSeq = values[0] as number;
     progress.failureCode = values[1] as number;
     progress.diskFull = values[2] !== 0;
@@ -156,81 +157,108 @@ class NativeStorage implements Storage {
     progress.durableHardStateSeq = values[11] as number;
     progress.splitCount = values[12] as number;
     return progress;
-  }
+  };
+}
 
-  failure(): EraftError | undefined {
-    const message = this.#engine.failure();
-    if (message === null) return undefined;
-    const code = errorCodeFromWire(this.poll().failureCode) ?? 'ERAFT_FAILED';
-    // Writes that were in progress at the failure may or may not be durable.
-    return new EraftError(code, message, { outcome: 'unknown' });
-  }
+function bindLog(engine: Engine): LogStore {
+  const submit = bind(engine, engine.submit);
+  const startWrite = bind(engine, engine.startWrite);
+  let hasUnstartedWrite = false;
+  return {
+    verifyBatch: engine.verifyBatch.bind(engine),
+    sealRecord: engine.sealRecord.bind(engine),
+    inspectRecords: bind(engine, engine.inspectRecords),
+    saveConf: bind(engine, engine.saveConf),
+    readTail: bind(engine, engine.readTail),
+    fetch: bind(engine, engine.readFromDisk),
+    compact: bind(engine, engine.allowCompaction),
+    compactedIndex: bind(engine, engine.compacted),
+    submit(buffer, start, end, hardStates, hardStateCount) {
+      hasUnstartedWrite = true;
+      return submit(buffer, start, end, hardStates, hardStateCount);
+    },
+    startWrite() {
+      if (!hasUnstartedWrite) return;
+      hasUnstartedWrite = false;
+      startWrite();
+    },
+  };
+}
 
-  /** Copies queued responses into `out`. Returns the number of bytes written, or -n if `out` needs n bytes. */
-  takeResponses(out: Uint8Array, outStart: number): number {
-    return this.#engine.takeResponses(out, outStart);
-  }
+function bindStateMachine(engine: Engine): StateMachine {
+  const apply = bind(engine, engine.apply);
+  const startDeferredApply = bind(engine, engine.startDeferredApply);
+  let hasDeferredApply = false;
+  return {
+    execute: bind(engine, engine.execute),
+    takeResults: engine.takeResults.bind(engine),
+    read: bind(engine, engine.read),
+    scan: bind(engine, engine.scan),
+    readChanges: bind(engine, engine.readChanges),
+    measureSize: bind(engine, engine.measureSize),
+    findExpired: bind(engine, engine.findExpired),
+    nextExpiry: bind(engine, engine.nextExpiry),
+    pinCrossShardSnapshot: bind(engine, engine.pinCrossShardSnapshot),
+    pinnedWriteSet: bind(engine, engine.pinnedWriteSet),
+    resolvePinnedLock: bind(engine, engine.resolvePinnedLock),
+    closeReadSnapshot: bind(engine, engine.closeReadSnapshot),
+    getCached: bind(engine, engine.getCached),
+    executedIndex: bind(engine, engine.executed),
+    appliedIndex: bind(engine, engine.applied),
+    revision: bind(engine, engine.revision),
+    clusterId: bind(engine, engine.clusterId),
+    keyRange: bind(engine, engine.descriptor),
+    transactionLocks: bind(engine, engine.transactionLocks),
+    flushedIndex: bind(engine, engine.flushed),
+    flush: bind(engine, engine.flush),
+    apply(group, to, wantResults, isUrgent) {
+      const done = apply(group, to, wantResults, isUrgent);
+      if (!done) hasDeferredApply = true;
+      return done;
+    },
+    startDeferredApply() {
+      if (!hasDeferredApply) return;
+      hasDeferredApply = false;
+      startDeferredApply();
+    },
+    closeCrossShardSnapshot(snapshotId) {
+      try {
+        engine.closeCrossShardSnapshot(snapshotId);
+      } catch {
+        // The storage is closed, which has already released its snapshots.
+      }
+    },
+  };
+}
 
-  /** Records durably that the node is about to vote or acknowledge entries for the first time. */
-  markInitialized(): void {
-    try {
-      this.#engine.markInitialized();
-      this.#identity = this.#engine.identity();
-    } catch (error) {
-      throw toEraftError(error);
-    }
-  }
+function bindSnapshots(engine: Engine): SnapshotStore {
+  return {
+    create: bind(engine, engine.createSnapshot),
+    archive: bind(engine, engine.archiveState),
+    startDigest: bind(engine, engine.startDigest),
+    advanceDigest: bind(engine, engine.advanceDigest),
+    stopDigest: bind(engine, engine.stopDigest),
+    openStream: bind(engine, engine.openStream),
+    readStream: bind(engine, engine.readStream),
+    closeStream: bind(engine, engine.closeStream),
+    latest: bind(engine, engine.latestSnapshot),
+    retain: bind(engine, engine.holdSnapshot),
+    release: bind(engine, engine.releaseSnapshot),
+    readChunk: bind(engine, engine.readSnapshot),
+    receiveChunk: bind(engine, engine.receiveChunk),
+    beginReceive: (group, { id, index, term, chunks, bytes }, tag) =>
+      callNative(() => engine.receiveSnapshot(group, index, term, id, chunks, bytes, tag)),
+    install: (group, index, term, tag, conf) =>
+      callNative(() => engine.installSnapshot(group, index, term, conf?.index ?? 0, conf?.bytes ?? NO_CONF, tag)),
+  };
+}
 
-  /**
-   * Records that the group's log is whole again: the entries lost to disk damage have been fetched from other replicas.
-   */
-  setRepaired(group: number): void {
-    callNative(() => this.#engine.setRepaired(group));
-  }
-
-  stats(): StorageStats {
-    return callNative(() => this.#engine.stats());
-  }
-
-  /** Returns a checksum of the group's state, for comparing replicas. */
-  digest(group: number): StorageDigest {
-    return callNative(() => this.#engine.digest(group));
-  }
-
-  alterValue(group: number, key: string): boolean {
-    return callNative(() => this.#engine.alterValue(group, key));
-  }
-
-  durableLog(group: number): DurableLog {
-    return callNative(() => this.#engine.durable(group));
-  }
-
-  close(): Promise<void> {
-    this.#callback.disable();
-    this.#closing ??= this.#engine.close();
-    return this.#closing;
-  }
-
-  // This method and the following ones are for the simulator, which uses in-memory disks and no background threads.
-  // `step` performs one unit of the background work, and returns false if there was none.
-  step(): boolean {
-    return callNative(() => this.#engine.step());
-  }
-
-  setNow(ms: number): void {
-    this.#engine.setNow(ms);
-  }
-
-  crash(seed: number): void {
-    callNative(() => this.#engine.crash(seed));
-  }
-
-  /** Injects `fault` into the n-th file operation from now. */
-  failOperation(n: number, fault: DiskFault): void {
-    callNative(() => this.#engine.failOperation(n, fault));
-  }
-
-  setCapacity(bytes: number): void {
-    callNative(() => this.#engine.setCapacity(bytes));
-  }
+function bindIncarnations(engine: Engine): IncarnationStore {
+  return {
+    current: engine.incarnation(),
+    has: engine.hasIncarnation.bind(engine),
+    membershipRecord: engine.membershipRecord.bind(engine),
+    setMembershipRecord: bind(engine, engine.setMembershipRecord),
+    setRollbackSuspected: bind(engine, engine.setRollbackSuspected),
+  };
 }

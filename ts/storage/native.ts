@@ -3,7 +3,7 @@
 
 import { types } from 'node:util';
 import { requireAddon } from '#require-addon';
-import { ERRORS, EraftError, type ErrorCode } from '../base/errors.js';
+import { EraftError, isErrorCode } from '../base/errors.js';
 import { describeLoadFailure } from './load-failure.js';
 
 type Addon = typeof import('#native');
@@ -53,8 +53,8 @@ export function toEraftError(error: unknown): unknown {
   // `instanceof` would fail in a test runner such as Jest, which runs this code with its own `Error` class.
   if (!types.isNativeError(error) || EraftError.is(error)) return error;
   const { code } = error as { code?: unknown };
-  if (typeof code !== 'string' || !Object.hasOwn(ERRORS, code)) return error;
-  return new EraftError(code as ErrorCode, error.message, { cause: error, outcome: 'not-applied' });
+  if (!isErrorCode(code)) return error;
+  return new EraftError(code, error.message, { cause: error, outcome: 'not-applied' });
 }
 
 /** Runs a native call, and rethrows its errors as `EraftError`. */

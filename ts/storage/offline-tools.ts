@@ -175,12 +175,7 @@ export async function restoreDataDir(
   keepRemainingTtls = false,
 ): Promise<void> {
   try {
-    await loadAddon().Engine.restore(
-      file,
-      conf,
-      toEngineOptions({ ...options, onProgress: () => undefined }),
-      keepRemainingTtls,
-    );
+    await loadAddon().Engine.restore(file, conf, toEngineOptions(options), keepRemainingTtls);
   } catch (error) {
     throw toEraftError(error);
   }
@@ -204,10 +199,10 @@ export async function recoverDataDir(
   storageHandle: number,
   pendingSnapshotIds: readonly string[],
   conf: Uint8Array,
-  options: Pick<StorageOptions, 'dir' | 'directoryId'>,
+  { dir, directoryId }: { readonly dir: string; readonly directoryId?: string | undefined },
 ): Promise<string> {
   // The options type requires a node id and a bootstrap id. Zero and '' leave them unspecified.
-  const nativeOptions = toEngineOptions({ ...options, nodeId: 0, bootstrapId: '', onProgress: () => undefined });
+  const nativeOptions = toEngineOptions({ dir, directoryId, nodeId: 0, bootstrapId: '' });
   try {
     return await loadAddon().Engine.recover(storageHandle, [...pendingSnapshotIds], conf, nativeOptions);
   } catch (error) {

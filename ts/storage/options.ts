@@ -180,7 +180,7 @@ export interface StorageOptions extends Optional<StorageTuning> {
 /**
  * Fills in the defaults, because the addon requires every option. Invalid values are passed on for the addon to reject.
  */
-export function toEngineOptions(options: StorageOptions): EngineOptions {
+export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): EngineOptions {
   const memoryDisk = options.memoryDisk ?? '';
   return {
     dir: memoryDisk === '' ? resolve(options.dir) : options.dir,
@@ -200,23 +200,6 @@ export function toEngineOptions(options: StorageOptions): EngineOptions {
 }
 
 function withDefaultTuning(options: Optional<StorageTuning>): StorageTuning {
-  const defaults = STORAGE_DEFAULTS;
-  return {
-    segmentBytes: options.segmentBytes ?? defaults.segmentBytes,
-    tailBytes: options.tailBytes ?? defaults.tailBytes,
-    frameBytesMax: options.frameBytesMax ?? defaults.frameBytesMax,
-    directIo: options.directIo ?? defaults.directIo,
-    pollMicros: options.pollMicros ?? defaults.pollMicros,
-    cacheBytes: options.cacheBytes ?? defaults.cacheBytes,
-    memtableBytes: options.memtableBytes ?? defaults.memtableBytes,
-    compression: options.compression ?? defaults.compression,
-    readThreads: options.readThreads ?? defaults.readThreads,
-    inlineBytesMax: options.inlineBytesMax ?? defaults.inlineBytesMax,
-    queueBytesMax: options.queueBytesMax ?? defaults.queueBytesMax,
-    resultsBytesMax: options.resultsBytesMax ?? defaults.resultsBytesMax,
-    responsesBytesMax: options.responsesBytesMax ?? defaults.responsesBytesMax,
-    flushLogBytes: options.flushLogBytes ?? defaults.flushLogBytes,
-    readSnapshotsMax: options.readSnapshotsMax ?? defaults.readSnapshotsMax,
-    readSnapshotIdleMs: options.readSnapshotIdleMs ?? defaults.readSnapshotIdleMs,
-  };
+  const entries = Object.entries(STORAGE_DEFAULTS).map(([name, value]) => [name, Reflect.get(options, name) ?? value]);
+  return Object.fromEntries(entries) as StorageTuning;
 }

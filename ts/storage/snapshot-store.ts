@@ -1,4 +1,4 @@
-import { callNative, type Engine, type EngineSnapshot } from './native.js';
+import type { EngineSnapshot } from './native.js';
 
 /** A complete snapshot file, which holds a group's state after the entry at `index`. */
 export type Snapshot = Readonly<EngineSnapshot>;
@@ -14,9 +14,6 @@ export interface SnapshotAnnouncement {
   /** The size of the whole file. */
   readonly bytes: number;
 }
-
-/** An empty Raft configuration tells the storage engine to keep the one that the snapshot contains. */
-const NO_CONF = new Uint8Array(0);
 
 /**
  * The Raft snapshots of the groups in a data directory. They are created in the background, transferred in chunks, and
@@ -124,73 +121,4 @@ export interface SnapshotStore {
    * @param conf - The encoded Raft membership to save, with its log index. Default: the one in the snapshot.
    */
   install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void;
-}
-
-export class NativeSnapshotStore implements SnapshotStore {
-  readonly #engine: Engine;
-
-  constructor(engine: Engine) {
-    this.#engine = engine;
-  }
-
-  create(group: number, tag: number): void {
-    callNative(() => this.#engine.createSnapshot(group, tag));
-  }
-
-  archive(group: number, tag: number): void {
-    callNative(() => this.#engine.archiveState(group, tag));
-  }
-
-  startDigest(group: number): number {
-    return callNative(() => this.#engine.startDigest(group));
-  }
-
-  advanceDigest(group: number, tag: number): void {
-    callNative(() => this.#engine.advanceDigest(group, tag));
-  }
-
-  stopDigest(group: number): void {
-    callNative(() => this.#engine.stopDigest(group));
-  }
-
-  openStream(group: number, crossShardId: number, tag: number): void {
-    callNative(() => this.#engine.openStream(group, crossShardId, tag));
-  }
-
-  readStream(stream: number, tag: number): void {
-    callNative(() => this.#engine.readStream(stream, tag));
-  }
-
-  closeStream(stream: number): void {
-    callNative(() => this.#engine.closeStream(stream));
-  }
-
-  latest(group: number): Snapshot | null {
-    return callNative(() => this.#engine.latestSnapshot(group));
-  }
-
-  retain(id: string): boolean {
-    return callNative(() => this.#engine.holdSnapshot(id));
-  }
-
-  release(id: string): void {
-    callNative(() => this.#engine.releaseSnapshot(id));
-  }
-
-  readChunk(id: string, chunk: number, tag: number): void {
-    callNative(() => this.#engine.readSnapshot(id, chunk, tag));
-  }
-
-  beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void {
-    const { id, index, term, chunks, bytes } = announcement;
-    callNative(() => this.#engine.receiveSnapshot(group, index, term, id, chunks, bytes, tag));
-  }
-
-  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void {
-    callNative(() => this.#engine.receiveChunk(group, chunk, buffer, start, end, tag));
-  }
-
-  install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void {
-    callNative(() => this.#engine.installSnapshot(group, index, term, conf?.index ?? 0, conf?.bytes ?? NO_CONF, tag));
-  }
 }

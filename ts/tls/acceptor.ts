@@ -5,7 +5,7 @@ import { constants } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
 import type { Clock, Timer } from '../base/clock.js';
-import type { Logger } from '../base/logger.js';
+import { type Logger, throttledWarn } from '../base/logger.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
@@ -49,7 +49,6 @@ interface PendingConnection {
 const TLS_HANDSHAKE_BYTE = 0x16;
 /** The time limit for a connection to be admitted, or to read its rejection. */
 const PENDING_TIMEOUT_MS = 10_000;
-const LOG_INTERVAL_MS = 10_000;
 
 const TLS_REQUIRED_MESSAGES = {
   nodes: 'this port accepts only TLS. Start the node with --tls-ca, --tls-cert and --tls-key (the tls option)',
@@ -62,19 +61,18 @@ const TLS_REQUIRED_MESSAGES = {
 export class TlsAcceptor {
   readonly #tls: TlsCredentialSource;
   readonly #clock: Clock;
-  readonly #logger: Logger;
+  readonly #warn: Logger['warn'];
   readonly #options: TlsAcceptorOptions;
   readonly #server: Server;
   /** Keyed by `connectionKey`, oldest first. */
   readonly #pending = new Map<string, PendingConnection>();
   readonly #authenticatedSockets = new Set<Socket>();
   readonly #stopWatching: () => void;
-  #loggedAt = Number.NEGATIVE_INFINITY;
 
   constructor(tls: TlsCredentialSource, clock: Clock, logger: Logger, options: TlsAcceptorOptions) {
     this.#tls = tls;
     this.#clock = clock;
-    this.#logger = logger;
+    this.#warn = throttledWarn(logger, clock);
     this.#options = options;
     // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
     const requestCert = tls.options.ca !== undefined;
@@ -187,9 +185,7 @@ export class TlsAcceptor {
    */
   #reject(socket: Socket, reason: string): void {
     socket.resume().end(this.#options.encodeRejection(reason));
-    if (this.#clock.now() - this.#loggedAt < LOG_INTERVAL_MS) return;
-    this.#loggedAt = this.#clock.now();
-    this.#logger.warn('rejected a connection', {
+    this.#warn('rejected a connection', {
       code: 'ERAFT_TLS',
       from: socket.remoteAddress,
       port: socket.localPort,

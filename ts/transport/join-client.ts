@@ -1,11 +1,10 @@
 import { connect } from 'node:net';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodePeerFrame, FrameReader, PEER_FRAME } from '../proto/peer-frames.js';
 import { describeTlsError } from '../tls/error-messages.js';
 import type { TlsContext } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
-import { FrameReader } from './frame-reader.js';
 import { TcpConnection } from './tcp-connection.js';
 
 /**
@@ -47,7 +46,7 @@ export function sendJoinRequest(
     socket.on('data', (chunk) => connection.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
       // The second argument is bulk data to send after the message. A join request has none.
-      connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
+      connection.send(encodePeerFrame(PEER_FRAME.joinRequest, request), /* tail */ []);
       connection.flush();
     });
     const timeout = setTimeout(() => connection.close('timed out waiting for a response'), timeoutMs);

@@ -5,11 +5,10 @@
 // a node. A node sends a new hello whenever its contents change.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
-import { PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
+import { FrameReader, PEER_FRAME, PEER_PREFIX_BYTES, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
 import { copySlice } from '../proto/table-reader.js';
 import type { NodeId } from './address.js';
-import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
 import { type PeerError, type Refusal, refusedByPeer, refusedLocally } from './peer-error.js';
 
@@ -141,6 +140,13 @@ export class MemoryHub {
   detachAfter(endpoint: MemoryNetwork, ms: number): void {
     this.options.clock.after(ms, () => {
       if (this.#endpoints.get(endpoint.id) === endpoint) this.detach(endpoint);
+    });
+  }
+
+  /** Reconnects the endpoint after a delay, as a TCP peer would. */
+  reattachLater(endpoint: MemoryNetwork): void {
+    this.options.clock.after(this.options.delayMs, () => {
+      if (endpoint.handler !== null) this.attach(endpoint);
     });
   }
 
@@ -340,10 +346,7 @@ export class MemoryNetwork implements Network {
 
   disconnect(id: NodeId): void {
     this.#hub.disconnect(this.id, id);
-    // Reconnect after a delay, as a TCP peer would.
-    this.#hub.options.clock.after(this.#hub.options.delayMs, () => {
-      if (this.handler !== null) this.#hub.attach(this);
-    });
+    this.#hub.reattachLater(this);
   }
 
   connected(id: NodeId): boolean {

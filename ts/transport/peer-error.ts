@@ -80,10 +80,8 @@ export function duplicateNodeRefusal(
   secondHello: PeerHello,
   secondConnection: TcpConnection,
 ): PeerRefusal {
-  const [first, second] = [
-    describeProcess(firstHello, firstConnection),
-    describeProcess(secondHello, secondConnection),
-  ];
+  const first = describeProcess(firstHello, firstConnection);
+  const second = describeProcess(secondHello, secondConnection);
   const reason =
     `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;

@@ -3,14 +3,13 @@ import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { descriptorShares } from '../base/process-limits.js';
-import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodePeerFrame, FrameReader, PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
 import type { TlsAcceptor } from '../tls/acceptor.js';
 import { authenticatedNodeId } from '../tls/identity.js';
 import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, parseHostPort } from './address.js';
-import { FrameReader } from './frame-reader.js';
-import type { NetworkHandler } from './network.js';
+import type { JoinRequest } from './network.js';
 import { encodeTlsRefusal } from './peer-tls.js';
 import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
 
@@ -103,32 +102,25 @@ export class PeerListener {
     this.#joinRequests.delete(connection);
   }
 
-  /**
-   * Passes a new node's request to join the cluster to the handler, and exempts its connection from the handshake
-   * timeout.
-   */
-  handleJoinRequest(
-    connection: TcpConnection,
-    request: Uint8Array,
-    handler: Pick<NetworkHandler, 'onJoinRequest'>,
-  ): void {
+  /** Exempts a joining node's connection from the handshake timeout, or closes it if too many nodes are joining. */
+  admitJoinRequest(connection: TcpConnection): JoinRequest | undefined {
     if (this.#joinRequests.has(connection) || this.#joinRequests.size >= JOIN_REQUESTS_MAX) {
       connection.close('too many concurrent join requests');
-      return;
+      return undefined;
     }
     this.#unauthenticated.delete(connection);
     this.#joinRequests.add(connection);
-    handler.onJoinRequest(request, {
+    return {
       // The node id in the sender's TLS certificate, or zero if there is none.
       node: authenticatedNodeId(connection.socket),
       get isOpen() {
         return connection.isOpen;
       },
       respond: (frame) => {
-        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), /* no bulk data */ []);
+        connection.send(encodePeerFrame(PEER_FRAME.joinReply, frame), /* no bulk data */ []);
         connection.end('answered');
       },
-    });
+    };
   }
 
   /** Called periodically by `TcpNetwork`. Closes unauthenticated connections that have been silent for too long. */

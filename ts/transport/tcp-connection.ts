@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../base/limits.js';
+import type { FrameReader } from '../proto/peer-frames.js';
 import { encodeRaftFrame, PEER_FRAME, stampPeerFrameSequence } from '../proto/peer-frames.js';
 import {
   decodePeerHello,
@@ -10,7 +11,6 @@ import {
   type PeerRefusal,
 } from '../proto/peer-hello.js';
 import type { NodeId } from './address.js';
-import type { FrameReader } from './frame-reader.js';
 
 /**
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
@@ -18,6 +18,7 @@ import type { FrameReader } from './frame-reader.js';
  */
 export interface ConnectionEvents {
   onHello(connection: TcpConnection, peerHello: PeerHello): void;
+  /** Called when the other side refuses the connection, which is then closed. */
   onRefusal(connection: TcpConnection, peerRefusal: PeerRefusal): void;
   /**
    * Called for each frame after the handshake. `kind` is a `PEER_FRAME`, `head` is the message, and `tail` is its
@@ -215,6 +216,12 @@ export class TcpConnection {
     this.#finish();
   }
 
+  #onRefusal(refusal: PeerRefusal): void {
+    this.refused = true;
+    this.#events.onRefusal(this, refusal);
+    this.close(refusal.reason);
+  }
+
   #finish(): void {
     if (this.#closed) return;
     this.#closed = true;
@@ -237,7 +244,7 @@ export class TcpConnection {
     if (this.#closed) return;
     this.receivedFrames++;
     if (kind === PEER_FRAME.hello) this.#events.onHello(this, decodePeerHello(head));
-    else if (kind === PEER_FRAME.refusal) this.#events.onRefusal(this, decodePeerRefusal(head));
+    else if (kind === PEER_FRAME.refusal) this.#onRefusal(decodePeerRefusal(head));
     else if (this.isEstablished) this.#events.onFrame(this, kind, head, tail);
     else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply)
       this.#events.onJoinFrame(this, kind, head);

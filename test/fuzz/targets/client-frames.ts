@@ -14,6 +14,7 @@ import {
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
   COMMAND,
+  decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
   decodeSecret,
@@ -42,7 +43,6 @@ import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../t
 import { readI64, readU64, TableReader } from '../../../ts/proto/table-reader.js';
 import {
   decodeBatchKeys,
-  decodeBatchKind,
   decodeLockRequests,
   decodeTxnPayloadHeader,
   emptyWriteSet,

@@ -12,8 +12,9 @@ import {
   decodeForward,
   decodeRaftFrame,
   encodeForward,
-  encodeJoinFrame,
+  encodePeerFrame,
   encodeRaftFrame,
+  FrameReader,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
   readPeerPrefix,
@@ -38,7 +39,6 @@ import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/batch.js';
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
-import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
 
@@ -155,14 +155,14 @@ export const PEERS: Target = {
       Buffer.concat([
         encodeForward(PEER_FRAME.forwardRequest, FORWARD, KEY_A),
         KEY_A,
-        encodeJoinFrame(PEER_FRAME.joinRequest, KEY_M),
+        encodePeerFrame(PEER_FRAME.joinRequest, KEY_M),
       ]),
     ],
     ...streamDecoder(readFrames),
     decode: (input) => readFrames([repairFrames(input)]),
   }),
   'peer-prefix': decoder({
-    samples: [encodeJoinFrame(PEER_FRAME.joinRequest, KEY_M)],
+    samples: [encodePeerFrame(PEER_FRAME.joinRequest, KEY_M)],
     decode: (input) => readPeerPrefix(repairFrames(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
   }),

@@ -2,9 +2,11 @@
 // the cluster can serve an outdated shard map, the table from which a client learns which group owns a key.
 //
 // Group 1 is the meta group. As in a real cluster, it owns all keys until the first split, and none afterwards.
+
+import { decodeBatchKind } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
-import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/txn.js';
+import { decodeBatchKeys } from '../../../ts/proto/txn.js';
 import { type AppliedCommand, GroupModel, type RequestedKeys } from './model.js';
 
 /** The key range [first, end). An empty `end` means that the range has no upper bound. */

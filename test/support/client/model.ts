@@ -11,6 +11,7 @@ import {
   COMMAND,
   COMMAND_FLAG,
   type DecodedCommand,
+  decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
 } from '../../../ts/proto/command-batch.js';
@@ -19,7 +20,6 @@ import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/prot
 import { decodeReadKeys, decodeReadSummary } from '../../../ts/proto/read-batch.js';
 import { BATCH_STATUS, COMMAND_STATUS } from '../../../ts/proto/result-batch.js';
 import { decodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
-import { decodeBatchKind } from '../../../ts/proto/txn.js';
 import {
   buildReadResult,
   buildResultBatch,

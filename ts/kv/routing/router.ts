@@ -1,10 +1,10 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import { decodeBatchKind } from '../../proto/command-batch.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
-import { decodeBatchKind } from '../../proto/txn.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { DeadlineWheel, PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';

@@ -1,12 +1,7 @@
 // Named in-memory disks with fault injection, for the simulator. A disk holds one node's data directory: its WAL, and
 // its *store*, the RocksDB database with the key-value state. A disk outlives the node that opens it, so a simulated
 // node can crash and restart with its data.
-import { callNative, loadAddon } from './native.js';
-
-/** Deletes an in-memory disk that is no longer in use. */
-export function deleteMemoryDisk(name: string): void {
-  loadAddon().Engine.deleteMemoryDisk(name);
-}
+import { callNative, loadAddon } from '../../ts/storage/native.js';
 
 /**
  * Copies an in-memory disk to a new one, to simulate copying the data directory of a stopped node.
