@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
+import { contains, overlaps, RangeSet } from '../../ts/client/range.js';
 import { COMMAND, decodeCommands } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { type FrameAction, track } from './fake-transport.js';
@@ -110,4 +111,44 @@ test('a write outside the range does not wait for a deletion that has yet to rea
     calls.map(({ state }) => state),
     ['pending', 'pending', 'fulfilled'],
   );
+});
+
+test('however many deletions are waiting, only writes to their ranges wait for them', async () => {
+  const fixture = await createShardedFixture(['a', 'n'], 'm');
+  const { kv, clock } = fixture;
+  await remainingKeys(fixture); // fetches the shard map
+  const held: Buffer[] = [];
+  onSteps(fixture, (index, frame) => (index === 0 && held.push(frame) ? 'hold' : 'respond'));
+  // The first deletion is held in the lower shard. Each later one overlaps it in the upper shard, and so waits.
+  const first = kv.deleteRange({ lt: 'p' });
+  const waiting = Array.from({ length: 100 }, (_, n) => kv.deleteRange({ gte: 'o', lt: `q${n}` }));
+  const puts = ['n', 'q98', 'q99', 'z'].map((key) => kv.put(key, ''));
+  const states = puts.map((put) => track(put));
+  for (let i = 0; i < 10; i++) await clock.advance(1);
+  assert.deepEqual(
+    states.map(({ state }) => state),
+    ['pending', 'pending', 'fulfilled', 'fulfilled'],
+  );
+  for (const frame of held) fixture.transport.respondAsync(frame);
+  assert.equal((await runUntilSettled(fixture, Promise.all([first, ...waiting, ...puts]))).state, 'fulfilled');
+  assert.deepEqual(await remainingKeys(fixture), ['n', 'q98', 'q99', 'z']);
+});
+
+test('a range set agrees with its ranges, for every sequence of three ranges', () => {
+  const bounds = ['', 'a', 'b', 'c', 'd'].map((key) => Buffer.from(key));
+  const ranges = bounds.flatMap((first, i) => bounds.filter((_, j) => j === 0 || j > i).map((end) => ({ first, end })));
+  for (const added of ranges.flatMap((a) => ranges.flatMap((b) => ranges.map((c) => [a, b, c])))) {
+    const set = new RangeSet();
+    for (const range of added) set.add(range);
+    for (const key of bounds)
+      assert.equal(
+        set.contains(key),
+        added.some((range) => contains(range, key)),
+      );
+    for (const other of ranges)
+      assert.equal(
+        set.overlaps(other),
+        added.some((range) => overlaps(range, other)),
+      );
+  }
 });

@@ -11,7 +11,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { TEST_LIMITS, track } from './fake-transport.js';
+import { FakeCluster } from '../support/client/fake-cluster.js';
+import { createFixtureFor, TEST_LIMITS, track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
 import { createShardedFixture, groupsSentTo, runUntilSettled } from './sharded-fixture.js';
 
@@ -174,4 +175,21 @@ test('a read that times out releases its in-flight slot to a read for another sh
   const other = track(fixture.text.get('z', { timeoutMs: 60_000 }));
   await fixture.clock.advance(5_000);
   assert.deepEqual([refused.state, other.state, other.value], ['rejected', 'fulfilled', 'vz']);
+});
+
+test('cross-shard writes that wait for a stalled shard leave half of the queue to other shards', async () => {
+  const { kv, model, transport, clock } = createFixtureFor(new FakeCluster(), { queueCommandsMax: 8 });
+  model.split('m');
+  for (const key of ['a', 'z']) void track(kv.put(key, ''));
+  await clock.advance(100);
+  transport.actionFor = (frame) => (readFrameHeader(frame).group === model.groupOf('z') ? 'hold' : 'respond');
+  void track(kv.put('z', ''));
+  await clock.advance(1_000);
+  const transactions = Array.from({ length: 8 }, (_, n) => track(kv.transact([{ delete: `a${n}` }, { delete: 'z' }])));
+  // A rejected transaction must not hold back later writes to its keys.
+  const put = track(kv.put('a7', ''));
+  await clock.advance(100);
+  assert.equal(put.state, 'fulfilled');
+  for (const { state } of transactions.slice(0, 4)) assert.equal(state, 'pending');
+  for (const call of transactions.slice(4)) assert.equal(errorSummary(call)[0], 'ERAFT_OVERLOADED');
 });

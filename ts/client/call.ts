@@ -1,8 +1,48 @@
-// Tracks API calls from their start until their promise is settled, and enforces their timeouts and abort signals. A
-// *turn* is one iteration of the event loop. The `Outcome` of a failed write says whether it is known to be not
-// applied, or may have been applied.
+// The life of API calls, from their start until a response, a timeout, an abort signal or the closing of the client
+// settles their promise. A *turn* is one iteration of the event loop. The `Outcome` of a failed write says whether it
+// is known to be not applied, or may have been applied.
 import type { Clock, Timer } from '../base/clock.js';
-import { EraftError, type Outcome } from '../base/errors.js';
+import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
+import type { Channel, ChannelListener } from './channel.js';
+
+/** Runs callbacks at the end of a turn, so that all calls made during the turn are sent together. */
+export class Turn {
+  readonly #clock: Clock;
+  readonly #listeners: (() => void)[] = [];
+  /** The cached time, or NaN if the clock has not been read since `scheduleEnd`. */
+  #now = Number.NaN;
+  #scheduled = false;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Adds a listener. Listeners run in order, once at the end of every turn in which `scheduleEnd` was called. */
+  onEnd(listener: () => void): void {
+    this.#listeners.push(listener);
+  }
+
+  /**
+   * Returns the current time. Between `scheduleEnd` and the end of the turn, the first reading is reused, which saves
+   * reading the clock for every call of a batch.
+   */
+  now(): number {
+    if (!this.#scheduled) return this.#clock.now();
+    if (Number.isNaN(this.#now)) this.#now = this.#clock.now();
+    return this.#now;
+  }
+
+  /** Schedules the listeners for the end of this turn. Idempotent within a turn. */
+  scheduleEnd(): void {
+    if (this.#scheduled) return;
+    this.#scheduled = true;
+    this.#now = Number.NaN;
+    this.#clock.endOfTurn(() => {
+      this.#scheduled = false;
+      for (const listener of this.#listeners) listener();
+    });
+  }
+}
 
 /**
  * One API call. It is settled exactly once: by a response, its deadline, its abort signal or the closing of the client.
@@ -16,8 +56,11 @@ export abstract class Call {
   next: Call | undefined;
   signal: AbortSignal | undefined;
   readonly #reject: (error: unknown) => void;
+  /** Resolves the promise. Only `PendingCalls.resolve` calls this. */
+  readonly resolveNow: ((value: never) => void) | undefined;
 
-  constructor(deadline: number, reject: (error: unknown) => void) {
+  constructor(deadline: number, reject: (error: unknown) => void, resolve?: (value: never) => void) {
+    this.resolveNow = resolve;
     this.deadline = deadline;
     this.#reject = reject;
   }
@@ -39,24 +82,16 @@ export abstract class Call {
   }
 }
 
-/**
- * The calls that use one abort signal. They share one listener, because Node.js warns of a leak when a signal has more
- * than ten listeners.
- */
-class SignalSubscription {
-  readonly calls = new Set<Call>();
-  readonly signal: AbortSignal;
-  readonly #onAbort: () => void;
+/** Returns true if a caller is still waiting for one of the calls. */
+export function isAwaited(calls: readonly Call[]): boolean {
+  return calls.some((call) => !call.isSettled);
+}
 
-  constructor(signal: AbortSignal, onAbort: (calls: readonly Call[]) => void) {
-    this.signal = signal;
-    this.#onAbort = () => onAbort([...this.calls]);
-    signal.addEventListener('abort', this.#onAbort, { once: true });
-  }
-
-  stop(): void {
-    this.signal.removeEventListener('abort', this.#onAbort);
-  }
+/** Returns the latest deadline among the pending calls, or 0 if none is pending. */
+export function latestDeadline(calls: readonly Call[]): number {
+  let deadline = 0;
+  for (const call of calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
+  return deadline;
 }
 
 /**
@@ -68,7 +103,8 @@ export class PendingCalls {
   #first: Call | undefined;
   #last: Call | undefined;
   #count = 0;
-  readonly #signals = new Map<AbortSignal, SignalSubscription>();
+  /** The calls of one signal share a listener, because Node.js warns of a leak when a signal has more than ten. */
+  readonly #signals = new Map<AbortSignal, { readonly calls: Set<Call>; readonly listener: () => void }>();
   #timer: Timer | undefined;
   #timerDeadline = Number.POSITIVE_INFINITY;
   #onIdle: (() => void) | undefined;
@@ -110,9 +146,12 @@ export class PendingCalls {
     call.signal = signal;
     let subscription = this.#signals.get(signal);
     if (subscription === undefined) {
-      subscription = new SignalSubscription(signal, (calls) => {
-        for (const abortedCall of calls) this.cancel(abortedCall, (outcome) => abortError(signal, outcome));
-      });
+      const calls = new Set<Call>();
+      const listener = (): void => {
+        for (const abortedCall of [...calls]) this.cancel(abortedCall, (outcome) => abortError(signal, outcome));
+      };
+      signal.addEventListener('abort', listener, { once: true });
+      subscription = { calls, listener };
       this.#signals.set(signal, subscription);
     }
     subscription.calls.add(call);
@@ -122,7 +161,7 @@ export class PendingCalls {
     const subscription = this.#signals.get(signal);
     subscription?.calls.delete(call);
     if (subscription === undefined || subscription.calls.size > 0) return;
-    subscription.stop();
+    signal.removeEventListener('abort', subscription.listener);
     this.#signals.delete(signal);
   }
 
@@ -144,6 +183,10 @@ export class PendingCalls {
     this.#count--;
     if (this.#count === 0) this.#handleIdle();
     return true;
+  }
+
+  resolve(call: Call, value: unknown): void {
+    if (this.settle(call)) call.resolveNow?.(value as never);
   }
 
   reject(call: Call, error: unknown): void {
@@ -217,4 +260,94 @@ export class PendingCalls {
 export function abortError(signal: AbortSignal, outcome: Outcome | undefined): EraftError {
   const effect = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
   return new EraftError('ERAFT_ABORTED', `the call was aborted; ${effect}`, { cause: signal.reason, outcome });
+}
+
+/** Whether a client is open, and how its calls end when it closes or loses its transport. */
+export class ClientLifecycle implements ChannelListener {
+  readonly #closeHooks = new Set<() => void>();
+  /** The error for new calls, once the client is closed or its transport has ended. */
+  #closedReason: EraftError | undefined;
+  #closing: Promise<void> | undefined;
+  readonly #channel: Channel;
+  readonly #pending: PendingCalls;
+  readonly #keepAliveClock: Clock;
+
+  constructor(channel: Channel, pending: PendingCalls, keepAliveClock: Clock) {
+    this.#channel = channel;
+    this.#pending = pending;
+    this.#keepAliveClock = keepAliveClock;
+  }
+
+  /** Adds a callback that ends a watch or releases a lock. It runs on close, while writes are still accepted. */
+  addCloseHook(hook: () => void): void {
+    this.#closeHooks.add(hook);
+  }
+
+  removeCloseHook(hook: () => void): void {
+    this.#closeHooks.delete(hook);
+  }
+
+  onAuthFailed(reason: EraftError): void {
+    this.#pending.cancelAll((outcome) => withOutcome(reason, outcome));
+  }
+
+  assertOpen(): void {
+    if (this.#closedReason !== undefined) throw withOutcome(this.#closedReason, 'not-applied');
+  }
+
+  /** Rejects all pending and future calls, because the transport has ended permanently. */
+  onEnded(reason: EraftError): void {
+    this.#closedReason ??= reason;
+    this.#pending.cancelAll((outcome) => withOutcome(reason, outcome));
+  }
+
+  close(timeoutMs: number): Promise<void> {
+    this.#closing ??= this.#close(timeoutMs);
+    return this.#closing;
+  }
+
+  /** Waits up to `timeoutMs` for the pending calls, rejects those that remain, and closes the transport. */
+  async #close(timeoutMs: number): Promise<void> {
+    for (const hook of this.#closeHooks) hook();
+    this.#closedReason ??= closedError();
+    await new Promise<void>((resolve) => {
+      const timer = this.#keepAliveClock.after(timeoutMs, resolve);
+      this.#pending.whenIdle(() => {
+        timer.cancel();
+        resolve();
+      });
+    });
+    this.#pending.cancelAll((outcome) => closedWhilePendingError(outcome));
+    this.#pending.endTurn();
+    this.#channel.close(this.#closedReason);
+  }
+}
+
+function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
+  const effect = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
+  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${effect}`, { outcome });
+}
+
+/**
+ * Adapts a connection-level error to one call, so that a write that may have been applied is never reported as not
+ * applied.
+ *
+ * @param outcome - 'not-applied' or 'unknown' (may have been applied) for a write; undefined for a read.
+ */
+function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
+  // Most error codes imply an outcome. Those marked 'varies' carry the outcome of the individual call.
+  const codeOutcome = ERRORS[error.code].outcome;
+  if (codeOutcome === 'varies')
+    return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
+  if (outcome === 'unknown' && codeOutcome !== 'unknown') {
+    return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was sent and may have been applied: ${error.message}`, {
+      cause: error,
+    });
+  }
+  return error;
+}
+
+/** Creates the error for calls that are made after the client or store was closed. */
+export function closedError(): EraftError {
+  return new EraftError('ERAFT_CLOSED', 'the client or store is closed: open a new one', { outcome: 'not-applied' });
 }

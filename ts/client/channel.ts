@@ -137,6 +137,17 @@ export class Channel implements TransportEvents {
     return requestId;
   }
 
+  /**
+   * Asks the node to release state that it keeps for connection `generation`, unless that connection has ended. The
+   * response is discarded. If the request is lost, the state expires after a timeout.
+   */
+  sendRelease(generation: number, frame: Uint8Array, kind: number, responseKind: number, group: number): void {
+    if (!this.#isUp || this.#generation !== generation) return;
+    const ignore = (): void => undefined;
+    const handler = { responseKind, onResponse: ignore, onRejected: ignore, onLost: ignore };
+    this.send(frame, kind, group, /* timeoutMs */ 1, handler);
+  }
+
   /** Asks the node to end a watch request now, so that it stops counting against limits. Its response is discarded. */
   cancelWatch(group: number, requestId: number): void {
     if (this.#handlers.remove(requestId) === undefined) return;
@@ -248,9 +259,4 @@ export class Channel implements TransportEvents {
 /** Returns true if the node has failed or is shutting down, so that another node may succeed. */
 export function isNodeFailure(error: EraftError): boolean {
   return error.code === 'ERAFT_FAILED' || error.code === 'ERAFT_CLOSED';
-}
-
-/** Returns a handler that discards the response. */
-export function ignoreResponse(responseKind: number): ResponseHandler {
-  return { responseKind, onResponse: () => undefined, onRejected: () => undefined, onLost: () => undefined };
 }

@@ -7,7 +7,7 @@
 // 1. typed-handle.ts validates each call.
 // 2. writes/router.ts and reads/router.ts find the shard that has its keys, using the shard map in shard-map.ts.
 //    `WriteRouter.submit` shows the steps of a write.
-// 3. One pipeline per shard (pipeline.ts in both directories) batches, sends and retries the requests.
+// 3. A pipeline of that shard (pipeline.ts here and in both directories) batches, sends and retries the requests.
 // 4. channel.ts matches responses to requests.
 //
 // key-value-client.ts wires these together. client.ts and transport/ provide the WebSocket transport, watch/ implements

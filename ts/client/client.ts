@@ -78,7 +78,6 @@ export type ClientEvents = {
 };
 
 const CLIENT_DEFAULTS = {
-  ...CALL_DEFAULTS,
   connectTimeoutMs: 2_000,
   silenceMs: 1_000,
 } as const;
@@ -107,10 +106,12 @@ export class Client extends KeyValueClient {
       transport,
       // The class name that is reported in trace events.
       traceSource: 'Client',
-      timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
-      queueCommandsMax: options.queueCommandsMax ?? CLIENT_DEFAULTS.queueCommandsMax,
-      queueBytesMax: options.queueBytesMax ?? CLIENT_DEFAULTS.queueBytesMax,
-      ...environment,
+      timeoutMs: options.timeoutMs,
+      queueCommandsMax: options.queueCommandsMax,
+      queueBytesMax: options.queueBytesMax,
+      clock: environment.clock,
+      keepAliveClock: environment.keepAliveClock,
+      random: environment.random,
     });
     this.#connection = connection;
   }
@@ -140,7 +141,7 @@ export class Client extends KeyValueClient {
     environment: ClientEnvironment = {},
   ): Promise<Client> {
     validateClientOptions(options);
-    const timeoutMs = validateTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
+    const timeoutMs = validateTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     const connection = new ConnectionTracker();
     const transport = new NetworkTransport(
       {

@@ -1,6 +1,7 @@
 // The implementation of KeyValue on top of a transport. `Client` (over the network) and `Store` (an embedded node) both
 // extend it.
 import type { ReadableStream } from 'node:stream/web';
+import { Backoff } from '../base/backoff.js';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
@@ -8,26 +9,27 @@ import type { Compaction } from '../proto/backup-frames.js';
 import { type Cluster, ClusterAdmin } from './admin/cluster.js';
 import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenance.js';
 import { UserAdmin, type Users } from './admin/users.js';
-import { PendingCalls } from './call.js';
+import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';
 import type { ClientTransport, TransportLimits } from './client-transport.js';
 import { createCodec } from './codec.js';
-import { InflightLimiter } from './flow-control.js';
 import type { CallOptions, Encoding } from './key-value.js';
-import { ClientLifecycle } from './lifecycle.js';
 import { LockClient } from './lock.js';
+import { InflightLimiter, type Lane, PipelinePool } from './pipeline.js';
 import { CachedReads, type ReadCached } from './reads/cached-reads.js';
+import { CrossShardReads } from './reads/cross-shard-reads.js';
+import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
 import { ReadRouter } from './reads/router.js';
 import { Scanner } from './reads/scan.js';
 import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
-import { Turn } from './turn.js';
 import { TypedHandle } from './typed-handle.js';
 import { ChangeLogClient } from './watch/change-log.js';
 import { ChangePoller } from './watch/poller.js';
 import { Watcher } from './watch/watch.js';
 import { WriteBacklog } from './writes/batch-queue.js';
-import { WritePipeline, type WritePipelineOwner } from './writes/pipeline.js';
+import { DependencyQueue } from './writes/dependency-queue.js';
+import { WritePipeline } from './writes/pipeline.js';
 import { WriteRouter } from './writes/router.js';
 
 export interface KeyValueClientOptions {
@@ -40,22 +42,22 @@ export interface KeyValueClientOptions {
    * The clock for retry delays and for scheduling work at the end of an event-loop turn. Its timers must not keep the
    * process alive.
    */
-  readonly clock?: Clock;
+  readonly clock?: Clock | undefined;
   /**
    * The clock for the deadlines of pending calls. It shows the same time as `clock`, but its timers keep the process
    * alive.
    */
-  readonly keepAliveClock?: Clock;
-  readonly random?: Random;
+  readonly keepAliveClock?: Clock | undefined;
+  readonly random?: Random | undefined;
   /** The timeout for calls that do not set their own. Default: 5,000. */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   /**
    * The maximum number of queued writes. The same limit applies separately to the keys of queued reads. Further calls
    * reject with ERAFT_OVERLOADED. Default: 131,072.
    */
-  readonly queueCommandsMax?: number;
+  readonly queueCommandsMax?: number | undefined;
   /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
-  readonly queueBytesMax?: number;
+  readonly queueBytesMax?: number | undefined;
 }
 
 export const CALL_DEFAULTS = {
@@ -162,23 +164,36 @@ function createComponents(options: KeyValueClientOptions) {
 
   const backlog = new WriteBacklog(queueCommandsMax, queueBytesMax);
   const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
-  const inflight = new InflightLimiter(framesMax, /* hasSeveralGroups */ () => shardMap.onlyShard === undefined);
-  const createPipeline = (owner: WritePipelineOwner, shard: Shard): WritePipeline =>
-    new WritePipeline(owner, shard, {
+  const hasSeveralGroups = (): boolean => shardMap.onlyShard === undefined;
+  const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
+  const dependencies = new DependencyQueue(channel, backlog);
+  const createWritePipeline = (shard: Shard, lane: Lane): WritePipeline => {
+    const backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 1_000 });
+    return new WritePipeline(shard, lane, {
       channel,
       pending,
       turn,
       backlog,
       inflight,
-      clock,
-      random,
+      shardMap,
+      dependencies,
+      backoff,
       secretRandom,
       timeoutMs,
     });
-  const writes = new WriteRouter({ channel, pending, turn, shardMap, backlog, inflight, createPipeline });
+  };
+  const writePipelines = new PipelinePool(turn, createWritePipeline, () => channel.isUp && !inflight.isFull);
+  const writes = new WriteRouter(writePipelines, dependencies, backlog, shardMap, pending, turn);
 
-  const readLimits = { queueKeysMax: queueCommandsMax, queueBytesMax };
-  const reads = new ReadRouter(channel, pending, turn, clock, random, shardMap, singleRequests, readLimits);
+  const readBacklog = new ReadBacklog(queueCommandsMax, queueBytesMax);
+  const readInflight = new InflightLimiter(() => channel.limits.inflightBatchesMax, hasSeveralGroups);
+  const createReadPipeline = ({ group }: Shard): ReadPipeline => {
+    const backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 500 });
+    return new ReadPipeline(group, channel, turn, readInflight, backoff, pending, shardMap, readBacklog);
+  };
+  const readPipelines = new PipelinePool(turn, createReadPipeline, () => channel.isUp);
+  const crossShard = new CrossShardReads(channel, pending, turn, shardMap, singleRequests, readPipelines, readBacklog);
+  const reads = new ReadRouter(readPipelines, crossShard, readBacklog, shardMap, pending, turn);
   const cachedReads = options.readCached && new CachedReads(options.readCached);
   const scanner = new Scanner(channel, singleRequests, shardMap, lifecycle, clock, timeoutMs, traceSource);
 
@@ -194,7 +209,7 @@ function createComponents(options: KeyValueClientOptions) {
     cachedReads?.endTurn();
     pending.endTurn();
   });
-  channel.open([shardMap, writes, reads, singleRequests, lifecycle]);
+  channel.open([shardMap, writePipelines, readPipelines, singleRequests, lifecycle]);
   return {
     services: {
       reads,

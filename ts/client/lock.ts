@@ -15,10 +15,9 @@ import { EraftError } from '../base/errors.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
 import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
-import { abortError } from './call.js';
+import { abortError, type ClientLifecycle } from './call.js';
 import { formatKey } from './format-key.js';
 import type { Lock, LockOptions } from './key-value.js';
-import type { ClientLifecycle } from './lifecycle.js';
 import {
   createCommand,
   TIMEOUT_MS_MAX,

@@ -92,13 +92,9 @@ export function validateInteger(
   }
 }
 
-function validateBoolean(value: unknown, name: string): asserts value is boolean | undefined {
-  if (value !== undefined && typeof value !== 'boolean') throw new TypeError(`${name} must be true or false`);
-}
-
 /** Returns a validated boolean option. An absent option is false. */
 export function validateFlag(value: unknown, name: string): boolean {
-  validateBoolean(value, name);
+  if (value !== undefined && typeof value !== 'boolean') throw new TypeError(`${name} must be true or false`);
   return value === true;
 }
 
@@ -135,8 +131,8 @@ export interface Command {
   readonly number: number;
 }
 
-export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, number = 0): Command {
-  return { kind, flags: 0, parts: 0, key, value, number };
+export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, number = 0, flags = 0): Command {
+  return { kind, flags, parts: 0, key, value, number };
 }
 
 /** Validates a condition and converts it to a command. */

@@ -116,6 +116,44 @@ export function contains({ first, end }: Range, key: Uint8Array): boolean {
   return compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
 }
 
+/** A union of ranges, with lookups in logarithmic time. */
+export class RangeSet {
+  /** Disjoint, and in key order. */
+  readonly #ranges: Range[] = [];
+
+  add(range: Range): void {
+    let { first, end } = range;
+    const start = this.#indexFrom(first);
+    let next = start;
+    for (let other = this.#ranges[next]; other !== undefined && overlaps(other, range); other = this.#ranges[++next]) {
+      if (compareBytes(other.first, first) < 0) first = other.first;
+      if (end.length > 0 && contains(other, end)) end = other.end;
+    }
+    this.#ranges.splice(start, next - start, { first, end });
+  }
+
+  overlaps(range: Range): boolean {
+    const candidate = this.#ranges[this.#indexFrom(range.first)];
+    return candidate !== undefined && overlaps(candidate, range);
+  }
+
+  contains(key: Uint8Array): boolean {
+    return contains(this.#ranges[this.#indexFrom(key)] ?? EMPTY_RANGE, key);
+  }
+
+  /** Returns the index of the first range that ends after `key`. */
+  #indexFrom(key: Uint8Array): number {
+    let low = 0;
+    for (let high = this.#ranges.length; low < high; ) {
+      const middle = (low + high) >> 1;
+      const end = this.#ranges[middle]?.end ?? UNBOUNDED;
+      if (end.length > 0 && compareBytes(end, key) <= 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
 /** Returns the part of `range` that lies in `shard`. The shard must contain the start or the end of the range. */
 export function clampToShard(range: Range, shard: Range): Range {
   const first = compareBytes(range.first, shard.first) >= 0 ? range.first : shard.first;

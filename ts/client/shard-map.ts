@@ -33,6 +33,13 @@ export interface Shard extends Range {
   readonly neighbor: number;
 }
 
+/**
+ * If a coordinator cannot lock the keys of a shard, that shard is *isolated* for this long: it becomes the coordinator
+ * of all cross-shard writes that involve it. If the shard is slow or unavailable, those writes then delay only each
+ * other, and not the other writes of a healthy coordinator.
+ */
+const ISOLATION_MS = 10_000;
+
 const UNBOUNDED = new Uint8Array(0);
 
 /**
@@ -50,7 +57,9 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   #onlyShard: Shard | undefined = shardAt(INITIAL_SHARD_MAP, 0);
   /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
   #staleShards: Shard[] = [];
-  readonly #waiters = new Map<Call, { shard: Shard; resolve(): void }>();
+  readonly #waiters = new Map<Call, Shard>();
+  /** For each isolated group, the time at which its isolation ends. */
+  readonly #isolatedUntil = new Map<number, number>();
   #isFetching = false;
   #lastError: EraftError | undefined;
 
@@ -105,6 +114,15 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.refreshIfStale();
   }
 
+  /** See `ISOLATION_MS`. */
+  isolate(group: number, now: number): void {
+    this.#isolatedUntil.set(group, now + ISOLATION_MS);
+  }
+
+  findIsolated(shards: readonly Shard[], now: number): Shard | undefined {
+    return shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
+  }
+
   /** Registers a listener that is called whenever the map changes. */
   onChange(listener: () => void): void {
     this.#listeners.push(listener);
@@ -124,8 +142,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         return;
       }
       const timeoutError = (): EraftError => readTimeoutError(description, this.#channel.causeOfDelay(this.#lastError));
-      const waiter = new RefreshWaiter(deadline, reject, this.#waiters, timeoutError);
-      this.#waiters.set(waiter, { shard, resolve });
+      const waiter = new RefreshWaiter(deadline, resolve, reject, this.#waiters, timeoutError);
+      this.#waiters.set(waiter, shard);
       this.#pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
       // fetch is retried only while calls are pending, and `waiter` was not pending yet, so fetch again.
@@ -175,11 +193,10 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     this.#staleShards = this.#staleShards.filter((shard) => this.isCurrent(shard));
     this.#backoff.reset();
     for (const listener of this.#listeners) listener();
-    for (const [waiter, { shard, resolve }] of this.#waiters) {
+    for (const [waiter, shard] of this.#waiters) {
       if (this.isStale(shard)) continue;
       this.#waiters.delete(waiter);
-      // `settle` stops tracking the call, and returns false if it was already rejected.
-      if (this.#pending.settle(waiter)) resolve();
+      this.#pending.resolve(waiter, undefined);
     }
   }
 
@@ -208,11 +225,12 @@ class RefreshWaiter extends Call {
 
   constructor(
     deadline: number,
+    resolve: () => void,
     reject: (error: unknown) => void,
     waiters: Map<Call, unknown>,
     timeoutError: () => EraftError,
   ) {
-    super(deadline, reject);
+    super(deadline, reject, resolve);
     this.#waiters = waiters;
     this.timeoutError = timeoutError;
   }

@@ -16,10 +16,7 @@ export interface SingleRequestOptions<T> {
   readonly responseKind: number;
   /** The Raft group of the target shard. Default: the meta group, which stores the cluster's metadata. */
   readonly group?: number;
-  /**
-   * Lets the node detect an outdated shard map: the group of the shard that follows `group` in key order, according to
-   * the client's map. If `group` has split since, the node's map differs and it rejects the request.
-   */
+  /** See `Shard.neighbor`. */
   readonly neighbor?: number;
   /** Describes the request in error messages. */
   readonly description: string;
@@ -50,7 +47,6 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   readonly #pending: PendingCalls;
   readonly #clock: Clock;
   readonly #backoff: Backoff;
-  readonly #resolve: (value: T) => void;
   #lastError: EraftError | undefined;
   /** The id of the last attempt. */
   #requestId = 0;
@@ -65,13 +61,12 @@ class SingleRequest<T> extends Call implements ResponseHandler {
     resolve: (value: T) => void,
     reject: (error: unknown) => void,
   ) {
-    super(options.deadline, reject);
+    super(options.deadline, reject, resolve);
     this.#channel = channel;
     this.#pending = pending;
     this.#clock = clock;
     this.options = options;
     this.responseKind = options.responseKind;
-    this.#resolve = resolve;
     this.#backoff = backoff;
   }
 
@@ -95,9 +90,8 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   onResponse(body: Uint8Array): void {
     const value = this.options.decode(body);
     this.isInFlight = false;
-    // `settle` stops tracking the call, and returns false if it was already rejected.
-    if (this.#pending.settle(this)) this.#resolve(value);
-    else this.options.discard?.(value);
+    if (this.isSettled) this.options.discard?.(value);
+    else this.#pending.resolve(this, value);
   }
 
   onRejected(error: EraftError): void {

@@ -8,7 +8,7 @@ import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
-import { abortError } from './call.js';
+import { abortError, type ClientLifecycle, type Turn } from './call.js';
 import { type Codec, createCodec } from './codec.js';
 import type {
   CallOptions,
@@ -32,13 +32,13 @@ import type {
   WriteOptions,
   WriteResult,
 } from './key-value.js';
-import type { ClientLifecycle } from './lifecycle.js';
 import type { LockClient } from './lock.js';
 import type { Command } from './options.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
   conditionCommand,
+  createCommand,
   incrementCommand,
   operationCommand,
   READ_OPTION_NAMES,
@@ -59,7 +59,6 @@ import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
 import type { Scanner } from './reads/scan.js';
 import type { SingleRequests } from './single-request.js';
-import type { Turn } from './turn.js';
 import type { Watcher } from './watch/watch.js';
 import {
   APPEND_DECODER,
@@ -94,7 +93,6 @@ export interface KeyValueServices {
 /** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
 const NO_RESULT_KEYS: readonly unknown[] = [];
 const NO_BYTES = new Uint8Array(0);
-const NO_FLAGS = 0;
 const NO_TTL = 0;
 
 /** The `resolve` function of a promise of any type. */
@@ -174,14 +172,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: ReadOptions | undefined,
   ): void {
     assertBytes(key, 'key');
-    this.#readKeys(
-      resolve,
-      reject,
-      resultKind,
-      [key],
-      resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_RESULT_KEYS,
-      options,
-    );
+    const resultKeys = resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_RESULT_KEYS;
+    this.#readKeys(resolve, reject, resultKind, [key], resultKeys, options);
   }
 
   /**
@@ -242,7 +234,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       assertBytes(suffix, 'suffix');
       validateWriteOptions('append', options);
-      const commands = [buildCommand(COMMAND.append, NO_FLAGS, key, suffix)];
+      const commands = [createCommand(COMMAND.append, key, suffix)];
       this.#write(resolve, reject, APPEND_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
@@ -263,7 +255,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       assertBytes(key, 'key');
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
-      const commands = [buildCommand(COMMAND.touch, NO_FLAGS, key, NO_BYTES, ttlMs ?? NO_TTL)];
+      const commands = [createCommand(COMMAND.touch, key, NO_BYTES, ttlMs ?? NO_TTL)];
       this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
@@ -300,7 +292,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
-      const put = buildCommand(COMMAND.put, NO_FLAGS, condition.key, value, validateTtl(options));
+      const put = createCommand(COMMAND.put, condition.key, value, validateTtl(options));
       const resultKeys = [this.#codec.fromCallerKey(condition.key)];
       const commands = [transactCommand(/* partCount */ 2), condition, put];
       this.#write(resolve, reject, TRANSACT_DECODER, resultKeys, commands, options);
@@ -335,7 +327,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
    * @internal
    */
   protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
-    const commands = [buildCommand(COMMAND.journal, NO_FLAGS, key, value)];
+    const commands = [createCommand(COMMAND.journal, key, value)];
     return new Promise((resolve, reject) =>
       this.#write(resolve, reject, INCREMENT_DECODER, NO_RESULT_KEYS, commands, options),
     );
@@ -351,7 +343,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     options: WriteOptions | undefined,
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
-    const command = buildCommand(kind, returnsPrevious ? COMMAND_FLAG.previous : NO_FLAGS, key, value, ttlMs);
+    const command = createCommand(kind, key, value, ttlMs, returnsPrevious ? COMMAND_FLAG.previous : 0);
     // The decoder converts the node's response into the call's result.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
@@ -426,12 +418,4 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
-}
-
-/**
- * `number` is the command's numeric argument, such as a TTL. `parts` is the number of conditions and operations in a
- * transaction header, and zero in all other commands.
- */
-function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number = 0): Command {
-  return { kind, flags, parts: 0, key, value, number };
 }

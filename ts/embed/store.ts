@@ -8,9 +8,9 @@ import { assertBytes, type Bytes, byteLength, type OwnedBytes } from '../base/by
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
+import { closedError } from '../client/call.js';
 import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
-import { closedError } from '../client/lifecycle.js';
 import { validateFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
 import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';

@@ -12,9 +12,9 @@ import {
   encodeCompactRequest,
 } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
+import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { CallOptions } from '../key-value.js';
-import type { ClientLifecycle } from '../lifecycle.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import type { SingleRequests } from '../single-request.js';
 

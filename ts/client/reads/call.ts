@@ -24,7 +24,6 @@ export class ReadCall extends Call {
   readonly keys: readonly unknown[];
   /** The number of keys that the call occupies in its batch. */
   readonly keyCount: number;
-  readonly #resolve: (value: never) => void;
   location: ReadLocation | undefined;
 
   constructor(
@@ -36,8 +35,7 @@ export class ReadCall extends Call {
     keys: readonly unknown[],
     keyCount: number,
   ) {
-    super(deadline, reject);
-    this.#resolve = resolve;
+    super(deadline, reject, resolve);
     this.resultKind = resultKind;
     this.codec = codec;
     this.keys = keys;
@@ -69,14 +67,6 @@ export class ReadCall extends Call {
     entries.next();
     if (!entries.present) return undefined;
     return { key, value: this.codec.value(entries.copyValue()), revision: entries.revision };
-  }
-
-  /**
-   * Resolves the promise. Call it only after `PendingCalls.settle` has returned true, which shows that the call was
-   * still pending.
-   */
-  resolve(value: unknown): void {
-    this.#resolve(value as never);
   }
 }
 

@@ -5,23 +5,22 @@
 // If the keys change too often or stay locked, they are read from a cross-shard snapshot instead: a point-in-time view
 // of several shards, which briefly pauses their writes while it is taken. Neither a round nor a snapshot waits for
 // transaction locks, so a call takes a bounded number of round trips.
-import type { Bytes } from '../../base/bytes.js';
+import { type Bytes, copyBytes, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { toHex } from '../../proto/cross-shard-snapshot.js';
+import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
-import type { PendingCalls } from '../call.js';
+import type { PendingCalls, Turn } from '../call.js';
 import type { Channel } from '../channel.js';
+import type { PipelinePool } from '../pipeline.js';
 import type { Range } from '../range.js';
-import type { ClientShardMap } from '../shard-map.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import { batchTooLarge } from '../size-errors.js';
-import type { Turn } from '../turn.js';
-import { isRetryableRead, type ReadCall } from './call.js';
-import { CrossShardRead, type RoundResult, type SubmitToShard } from './cross-shard-read.js';
+import { isRetryableRead, ReadCall, type ReadLocation } from './call.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
-import type { ReadParams } from './pipeline.js';
-import { VersionCache } from './version-cache.js';
+import { type ReadBacklog, type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
 
 /** The first round needs only versions, and may be stale. */
 const FIRST_ROUND_PARAMS: ReadParams = {
@@ -54,6 +53,67 @@ const ALL_SHARDS = '';
 /** The limits on the keys that a request for a snapshot lists. */
 const NAMED_KEYS_MAX = 4_096;
 const NAMED_KEY_BYTES_MAX = 256 * KiB;
+const CACHED_KEYS_MAX = 4_096;
+const CACHED_KEY_BYTES_MAX = 256;
+/** The errors after which a round is repeated instead of failing the call. */
+const RESTART_ROUND_CODES = ['ERAFT_WRONG_SHARD', 'ERAFT_SNAPSHOT_LOST'];
+
+/** The result of one round, in the order of the call's keys. */
+interface RoundResult {
+  /** An absence token is stored negated, so that it never equals a revision, and is zero if the node sent none. */
+  readonly versions: number[];
+  readonly values: (OwnedBytes | undefined)[];
+  /** The total size of the values. */
+  bytes: number;
+}
+
+/** The read of one shard's keys within a round. */
+export class ShardReadCall extends ReadCall {
+  readonly #keyIndexes: readonly number[];
+  readonly #result: RoundResult;
+
+  constructor(
+    parent: ReadCall,
+    keyIndexes: readonly number[],
+    result: RoundResult,
+    resolve: () => void,
+    reject: (error: unknown) => void,
+  ) {
+    super(parent.deadline, resolve, reject, 'entries', parent.codec, /* keys */ [], keyIndexes.length);
+    this.#keyIndexes = keyIndexes;
+    this.#result = result;
+  }
+
+  override decodeResult(entries: EntryReader): void {
+    const result = this.#result;
+    for (const keyIndex of this.#keyIndexes) {
+      entries.next();
+      result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
+      if (entries.present) result.values[keyIndex] = entries.copyValue();
+      result.bytes += entries.valueBytes;
+    }
+  }
+}
+
+/** One getMany call. As its `ReadLocation`, it supplies the `lastError` that explains a timeout. */
+class CrossShardRead implements ReadLocation {
+  readonly call: ReadCall;
+  readonly keys: readonly Uint8Array[];
+  /** The error of the last failed attempt to open a cross-shard snapshot. */
+  snapshotError: EraftError | undefined;
+  /** The reads of the current round, one per shard. */
+  shardCalls: ShardReadCall[] = [];
+
+  constructor(call: ReadCall, keys: readonly Bytes[]) {
+    this.call = call;
+    this.keys = keys.map(copyBytes);
+    call.location = this;
+  }
+
+  get lastError(): EraftError | undefined {
+    return this.shardCalls.find(({ isSettled }) => !isSettled)?.location?.lastError ?? this.snapshotError;
+  }
+}
 
 interface SnapshotWaiter {
   readonly read: CrossShardRead;
@@ -70,7 +130,9 @@ export class CrossShardReads {
   readonly #channel: Channel;
   readonly #pending: PendingCalls;
   readonly #turn: Turn;
-  readonly #submitToShard: SubmitToShard;
+  readonly #pipelines: PipelinePool<ReadPipeline>;
+  /** Counts the keys of the calls that wait for a snapshot. */
+  readonly #backlog: ReadBacklog;
   readonly #shardMap: ClientShardMap;
   readonly #singleRequests: SingleRequests;
   readonly #versionCache = new VersionCache();
@@ -82,8 +144,6 @@ export class CrossShardReads {
   /** The shard sets for which a snapshot is being opened. */
   readonly #openingSnapshots = new Set<string>();
   #separateSnapshotsUntil = Number.NEGATIVE_INFINITY;
-  /** The total number of keys in the calls that wait for a snapshot. It counts toward the client's read queue limit. */
-  waitingKeys = 0;
 
   constructor(
     channel: Channel,
@@ -91,12 +151,14 @@ export class CrossShardReads {
     turn: Turn,
     shardMap: ClientShardMap,
     singleRequests: SingleRequests,
-    submit: SubmitToShard,
+    pipelines: PipelinePool<ReadPipeline>,
+    backlog: ReadBacklog,
   ) {
     this.#channel = channel;
     this.#pending = pending;
     this.#turn = turn;
-    this.#submitToShard = submit;
+    this.#pipelines = pipelines;
+    this.#backlog = backlog;
     this.#shardMap = shardMap;
     this.#singleRequests = singleRequests;
   }
@@ -116,32 +178,95 @@ export class CrossShardReads {
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const startedAt = this.#turn.now();
-    const read = new CrossShardRead(this.#channel, this.#pending, this.#submitToShard, call, keys);
+    const read = new CrossShardRead(call, keys);
     // Versions cached by earlier calls can replace the first round. `readRound` returns undefined if it must be
     // repeated.
     let previousVersions =
-      this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_ROUND_PARAMS))?.versions;
+      this.#versionCache.getAll(read.keys) ??
+      (await this.#readRound(read, this.#shardMap, FIRST_ROUND_PARAMS))?.versions;
     for (let rounds = 1; !call.isSettled; rounds++) {
-      const current = await read.readRound(this.#shardMap, LATER_ROUND_PARAMS);
+      const current = await this.#readRound(read, this.#shardMap, LATER_ROUND_PARAMS);
       if (
         current !== undefined &&
         previousVersions !== undefined &&
         versionsMatch(previousVersions, current.versions)
       ) {
         this.#versionCache.setAll(read.keys, current.versions);
-        return read.complete(current);
+        return this.#complete(call, current);
       }
       previousVersions = current?.versions;
       const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#turn.now() - startedAt > COMPARING_MS_MAX;
       const hasLockedKey = current?.versions.includes(0) === true;
       const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read, hasLockedKey) : undefined;
-      if (snapshotResult !== undefined) return read.complete(snapshotResult);
+      if (snapshotResult !== undefined) return this.#complete(call, snapshotResult);
     }
+  }
+
+  /**
+   * Reads all keys once. Rejects with the same errors as a single-shard read.
+   *
+   * @returns Undefined if the round must be repeated, because a shard has split or the cross-shard snapshot was lost.
+   */
+  #readRound(
+    read: CrossShardRead,
+    shardMap: { shardForKey(key: Bytes): Shard | undefined },
+    params: ReadParams,
+  ): Promise<RoundResult | undefined> {
+    const keysByGroup = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
+    for (const [keyIndex, key] of read.keys.entries()) {
+      const shard = shardMap.shardForKey(key);
+      // The client's shard map covers all keys, but the map of a cross-shard snapshot may not.
+      if (shard === undefined) return Promise.resolve(undefined);
+      const shardKeys = keysByGroup.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
+      keysByGroup.set(shard.group, shardKeys);
+      shardKeys.keyIndexes.push(keyIndex);
+      shardKeys.keys.push(key);
+    }
+    const result: RoundResult = {
+      versions: new Array(read.keys.length),
+      values: new Array(read.keys.length),
+      bytes: 0,
+    };
+    const shardCalls: ShardReadCall[] = [];
+    read.shardCalls = shardCalls;
+    return new Promise((resolve, reject) => {
+      let remaining = keysByGroup.size;
+      const fail = (error: unknown): void => {
+        // Abandon the other reads, without resolving or rejecting them.
+        for (const shardCall of shardCalls) this.#pending.settle(shardCall);
+        if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
+        else reject(error);
+      };
+      const onShardDone = (): void => {
+        // The limit on the total size of the values is the same as for a single shard.
+        const { frameBytesMax } = this.#channel.limits;
+        if (result.bytes > frameBytesMax) fail(responseTooLarge(result.bytes, frameBytesMax));
+        else if (--remaining === 0) resolve(result);
+      };
+      try {
+        for (const { shard, keyIndexes, keys } of keysByGroup.values()) {
+          const shardCall = new ShardReadCall(read.call, keyIndexes, result, onShardDone, fail);
+          this.#pipelines.getOrCreate(shard).submit(shard, shardCall, keys, params, read.call.signal);
+          shardCalls.push(shardCall);
+        }
+      } catch (error) {
+        fail(error);
+      }
+    });
+  }
+
+  /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
+  #complete(call: ReadCall, { values, versions }: RoundResult): void {
+    const entries = call.keys.map((key, i) => {
+      const value = values[i];
+      return value && { key, value: call.codec.value(value), revision: versions[i] };
+    });
+    this.#pending.resolve(call, entries);
   }
 
   /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
   #readFromSnapshot(read: CrossShardRead, hasLockedKey: boolean): Promise<RoundResult | undefined> {
-    this.waitingKeys += read.keys.length;
+    this.#backlog.keys += read.keys.length;
     // Make sure that `flush` runs at the end of this event-loop turn.
     this.#turn.scheduleEnd();
     const groups = new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group));
@@ -163,7 +288,7 @@ export class CrossShardReads {
         this.#waiters.push(waiter);
         continue;
       }
-      this.waitingKeys -= waiter.read.keys.length;
+      this.#backlog.keys -= waiter.read.keys.length;
       if (waiter.read.call.isSettled) waiter.resolve(undefined);
       // Append to the set's list, or create the list.
       else if (!waitersByShardSet.get(shardSet)?.push(waiter)) waitersByShardSet.set(shardSet, [waiter]);
@@ -198,7 +323,7 @@ export class CrossShardReads {
     // At this consistency level, the `minRevision` field carries the snapshot's id.
     const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };
     const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
-      read.call.isSettled ? resolve(undefined) : read.readRound(snapshot, params).then(resolve, reject);
+      read.call.isSettled ? resolve(undefined) : this.#readRound(read, snapshot, params).then(resolve, reject);
     await Promise.all(waiters.map(serve));
     snapshot.close();
   }
@@ -222,4 +347,26 @@ export class CrossShardReads {
 /** Version 0 means that the key is locked, or is missing and has no absence token. It never matches. */
 function versionsMatch(a: readonly number[], b: readonly number[]): boolean {
   return a.every((version, i) => version !== 0 && version === b[i]);
+}
+
+/** The versions that recent calls returned. An outdated version only causes another round. */
+class VersionCache {
+  readonly #versions = new Map<string, number>();
+
+  /** Returns the version of each key, or undefined if any key is not cached. */
+  getAll(keys: readonly Uint8Array[]): number[] | undefined {
+    const versions: number[] = [];
+    for (const key of keys) {
+      const version = this.#versions.get(toLatin1(key));
+      if (version === undefined) return undefined;
+      versions.push(version);
+    }
+    return versions;
+  }
+
+  setAll(keys: readonly Uint8Array[], versions: readonly number[]): void {
+    if (keys.length > CACHED_KEYS_MAX || keys.some(({ length }) => length > CACHED_KEY_BYTES_MAX)) return;
+    if (this.#versions.size + keys.length > CACHED_KEYS_MAX) this.#versions.clear();
+    for (const [i, key] of keys.entries()) this.#versions.set(toLatin1(key), versions[i] ?? 0);
+  }
 }

@@ -14,7 +14,7 @@ import {
   toHex,
 } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
-import { type Channel, ignoreResponse } from '../channel.js';
+import type { Channel } from '../channel.js';
 import type { Range } from '../range.js';
 import type { Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
@@ -110,17 +110,9 @@ export class CrossShardSnapshotHandle {
    * Releases the snapshot without waiting for a response. If the request is lost, the node releases it after a timeout.
    */
   close(): void {
-    const channel = this.#channel;
-    if (channel.isUp && channel.generation === this.generation)
-      channel.send(
-        encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#isShortLived }),
-        FRAME.crossShardSnapshot,
-        // Requests that are not for one shard are addressed to the group that stores the cluster's metadata.
-        META_GROUP,
-        // The timeout in milliseconds. It is minimal, because the response is ignored.
-        1,
-        ignoreResponse(FRAME.crossShardSnapshotReply),
-      );
+    const frame = encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#isShortLived });
+    const { generation } = this;
+    this.#channel.sendRelease(generation, frame, FRAME.crossShardSnapshot, FRAME.crossShardSnapshotReply, META_GROUP);
     this.#unpinConnection();
   }
 }

@@ -4,28 +4,20 @@
 // Reads can be retried freely. The group serves each batch from one snapshot, and a call is never split across batches,
 // so all keys of a call are read at the same point in time.
 
-import { Backoff } from '../../base/backoff.js';
+import type { Backoff } from '../../base/backoff.js';
 import type { Bytes } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import type { BufferPool } from '../../proto/growable-buffers.js';
-import {
-  CONSISTENCY,
-  decodeReadKeys,
-  decodeReadResult,
-  READ_FLAG,
-  type ReadKeyBuffer,
-} from '../../proto/read-batch.js';
+import { BufferPool } from '../../proto/growable-buffers.js';
+import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { PendingCalls } from '../call.js';
-import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
-import { GroupInflight, type InflightLimiter, StallDetector } from '../flow-control.js';
-import type { Shard } from '../shard-map.js';
+import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
+import type { Channel, ResponseHandler } from '../channel.js';
+import { type InflightLimiter, LANE, Pipeline } from '../pipeline.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
-import type { Turn } from '../turn.js';
 import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
@@ -48,23 +40,30 @@ export interface UnbatchedRead {
   readonly params: ReadParams;
 }
 
-/**
- * The size of the unsent reads of all groups, and a pool of encoding buffers. The router checks its limits against this
- * before it accepts a read.
- */
-export interface ReadBacklog {
-  keys: number;
-  bytes: number;
-  readonly scratchPool: BufferPool<ReadKeyBuffer>;
-}
+/** The unsent reads of all groups: their size and its limits, and a pool of encoding buffers. */
+export class ReadBacklog {
+  keys = 0;
+  bytes = 0;
+  /** Reads that `shard` has rejected because it has split. The router takes them once it has a newer shard map. */
+  readonly misrouted = new Set<{ readonly shard: Shard; readonly reads: readonly UnbatchedRead[] }>();
+  readonly scratchPool = new BufferPool(() => new ReadKeyBuffer());
+  readonly #keysMax: number;
+  readonly #bytesMax: number;
 
-/** The pipeline's interface to the router. */
-export interface ReadPipelineOwner {
-  readonly backlog: ReadBacklog;
-  /** The limit on frames and bytes in flight, which all groups share. */
-  readonly inflight: InflightLimiter;
-  /** Returns reads to the router because their shard has split. */
-  onStaleRoute(shard: Shard, reads: readonly UnbatchedRead[]): void;
+  constructor(keysMax: number, bytesMax: number) {
+    this.#keysMax = keysMax;
+    this.#bytesMax = bytesMax;
+  }
+
+  get isHalfFull(): boolean {
+    return 2 * this.keys >= this.#keysMax || 2 * this.bytes >= this.#bytesMax;
+  }
+
+  assertNotFull(): void {
+    if (this.keys < this.#keysMax && this.bytes < this.#bytesMax) return;
+    const message = `the client's read queue is full with ${this.keys} keys (see queueCommandsMax and queueBytesMax). Retry later`;
+    throw new EraftError('ERAFT_OVERLOADED', message);
+  }
 }
 
 /** A batch that has not been sent yet and still accepts reads. */
@@ -78,42 +77,30 @@ interface OpenBatch {
   readonly calls: ReadCall[];
 }
 
-/**
- * An encoded batch. It is resent until it gets a response or all of its calls are settled, for example by a timeout. As
- * the `ReadLocation` of its calls, it supplies the `lastError` that explains such a timeout.
- */
-class ReadBatch implements ResponseHandler, ReadLocation {
+/** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
+class ReadBatch implements ResponseHandler {
   readonly responseKind = FRAME.readReply;
   isInFlight = false;
   readonly shard: Shard;
   readonly params: ReadParams;
   readonly frame: Buffer;
   readonly calls: readonly ReadCall[];
-  readonly #owner: ReadPipeline;
+  readonly #pipeline: ReadPipeline;
 
-  constructor(owner: ReadPipeline, { shard, params, calls }: OpenBatch, frame: Buffer) {
+  constructor(pipeline: ReadPipeline, { shard, params, calls }: OpenBatch, frame: Buffer) {
     this.shard = shard;
-    this.#owner = owner;
+    this.#pipeline = pipeline;
     this.params = params;
     this.frame = frame;
     this.calls = calls;
   }
 
-  get lastError(): EraftError | undefined {
-    return this.#owner.lastError;
-  }
-
-  /** True if a caller is still waiting for one of the batch's reads. */
-  get isAwaited(): boolean {
-    return this.calls.some((call) => !call.isSettled);
-  }
-
   onResponse(body: Uint8Array): void {
-    this.#owner.onBatchResponse(this, body);
+    this.#pipeline.onBatchResponse(this, body);
   }
 
   onRejected(error: EraftError): void {
-    this.#owner.onBatchRejected(this, error);
+    this.#pipeline.onBatchRejected(this, error);
   }
 
   /** Called if the connection failed before the response arrived. The next `flush` resends the batch. */
@@ -124,20 +111,10 @@ class ReadBatch implements ResponseHandler, ReadLocation {
 
 const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 
-export class ReadPipeline implements ReadLocation {
-  readonly group: number;
-  /** Tracks how long this group's reads have waited without progress, so that new reads can be limited. */
-  readonly stallDetector = new StallDetector();
-  readonly #channel: Channel;
+export class ReadPipeline extends Pipeline implements ReadLocation {
   readonly #pending: PendingCalls;
-  readonly #turn: Turn;
-  readonly #owner: ReadPipelineOwner;
+  readonly #shardMap: ClientShardMap;
   readonly #backlog: ReadBacklog;
-  readonly #backoff: Backoff;
-  /**
-   * Counts this group's unanswered batches, including those that wait for a retry, against the shared in-flight limit.
-   */
-  readonly #groupInflight: GroupInflight;
   /** The unsent batches. New reads go to the last one with matching parameters. */
   #openBatches: OpenBatch[] = [];
   /**
@@ -145,33 +122,33 @@ export class ReadPipeline implements ReadLocation {
    * reachable and so delay their garbage collection (see base/number-map.ts).
    */
   readonly #sentBatches: ReadBatch[] = [];
-  #lastError: EraftError | undefined;
 
   constructor(
-    channel: Channel,
-    pending: PendingCalls,
-    turn: Turn,
-    clock: Clock,
-    random: Random,
-    owner: ReadPipelineOwner,
     group: number,
+    channel: Channel,
+    turn: Turn,
+    inflight: InflightLimiter,
+    backoff: Backoff,
+    pending: PendingCalls,
+    shardMap: ClientShardMap,
+    backlog: ReadBacklog,
   ) {
-    this.group = group;
-    this.#channel = channel;
+    super(group, LANE.plain, channel, turn, inflight, backoff);
     this.#pending = pending;
-    this.#turn = turn;
-    this.#owner = owner;
-    this.#backlog = owner.backlog;
-    this.#groupInflight = new GroupInflight(owner.inflight);
-    this.#backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 500 });
-  }
-
-  get lastError(): EraftError | undefined {
-    return this.#channel.causeOfDelay(this.#lastError) ?? this.#lastError;
+    this.#shardMap = shardMap;
+    this.#backlog = backlog;
   }
 
   get isIdle(): boolean {
     return this.#openBatches.length === 0 && this.#sentBatches.length === 0;
+  }
+
+  /** Accepts a new read, and sends it at the end of the turn. If this throws, the read was not accepted. */
+  submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal?: AbortSignal): void {
+    if (this.#shardMap.onlyShard === undefined) this.admit(this.#backlog.isHalfFull);
+    this.enqueue(shard, call, keys, params);
+    this.#pending.add(call, signal);
+    this.turn.scheduleEnd();
   }
 
   /** Adds a read to a batch. If this throws an EraftError, the read was not added. */
@@ -210,7 +187,7 @@ export class ReadPipeline implements ReadLocation {
   /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
   #tryEncode(scratch: ReadKeyBuffer, keys: readonly Bytes[]): boolean {
     const { keyCount: keysBefore, dataBytes: bytesBefore } = scratch;
-    const { keyBytesMax } = this.#channel.limits;
+    const { keyBytesMax } = this.channel.limits;
     try {
       for (const key of keys) {
         // The first test avoids copying an oversized key. `add` copies the key and returns its size in bytes.
@@ -231,20 +208,16 @@ export class ReadPipeline implements ReadLocation {
     return true;
   }
 
-  /**
-   * Resends failed batches, then sends new ones as far as the in-flight limit allows. Called at the end of an
-   * event-loop turn (requested with `turn.scheduleEnd`) and after a backoff.
-   */
   flush(): void {
-    if (!this.#channel.isUp || this.#backoff.isWaiting) return;
+    if (this.isPaused) return;
     for (const batch of [...this.#sentBatches]) {
       if (batch.isInFlight) continue;
-      if (!batch.isAwaited) {
+      if (!isAwaited(batch.calls)) {
         this.#removeBatch(batch);
-        this.#turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
-      } else if (this.#channel.isUp) this.#send(batch);
+        this.turn.scheduleEnd(); // Other batches may be waiting for the freed capacity.
+      } else if (this.channel.isUp) this.#send(batch);
     }
-    while (this.#openBatches.length > 0 && this.#channel.isUp && this.#groupInflight.hasCapacity) {
+    while (this.#openBatches.length > 0 && this.channel.isUp && this.hasCapacity()) {
       const openBatch = this.#openBatches.shift();
       if (openBatch === undefined) return;
       const batch = this.#seal(openBatch);
@@ -256,7 +229,7 @@ export class ReadPipeline implements ReadLocation {
     const index = this.#sentBatches.indexOf(batch);
     if (index < 0) return;
     this.#sentBatches.splice(index, 1);
-    this.#groupInflight.release(batch.frame.length);
+    this.countInflight(-1, batch.frame.length);
   }
 
   /** Builds the batch's frame and registers it as sent. Returns undefined if none of its calls is still pending. */
@@ -265,11 +238,10 @@ export class ReadPipeline implements ReadLocation {
     this.#backlog.keys -= scratch.keyCount;
     this.#backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
-    if (calls.some((call) => !call.isSettled)) {
+    if (isAwaited(calls)) {
       batch = new ReadBatch(this, openBatch, scratch.encodeFrame(params.consistency, params.flags, params.minRevision));
-      for (const call of calls) call.location = batch;
       this.#sentBatches.push(batch);
-      this.#groupInflight.acquire(batch.frame.length);
+      this.countInflight(1, batch.frame.length);
     }
     this.#backlog.scratchPool.release(scratch);
     return batch;
@@ -277,9 +249,8 @@ export class ReadPipeline implements ReadLocation {
 
   #send(batch: ReadBatch): void {
     batch.isInFlight = true;
-    let deadline = 0;
-    for (const call of batch.calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
-    this.#channel.send(batch.frame, FRAME.read, this.group, deadline - this.#turn.now(), batch, batch.shard.neighbor);
+    const deadline = latestDeadline(batch.calls);
+    this.channel.send(batch.frame, FRAME.read, this.group, deadline - this.turn.now(), batch, batch.shard.neighbor);
   }
 
   onBatchResponse(batch: ReadBatch, body: Uint8Array): void {
@@ -288,16 +259,16 @@ export class ReadPipeline implements ReadLocation {
     for (const call of batch.calls) keyCount += call.keyCount;
     if (entries.count !== keyCount) throw malformed(`${entries.count} entries for ${keyCount} keys`);
     this.#removeBatch(batch);
-    this.#lastError = undefined;
-    this.stallDetector.recordProgress();
+    this.lastError = undefined;
+    this.recordProgress();
     // Resetting the backoff also cancels its pending retry, so in that case a flush is scheduled below.
-    const wasBackingOff = this.#backoff.isWaiting;
-    this.#backoff.reset();
+    const wasBackingOff = this.isPaused;
+    this.resetBackoff();
     if (entries.hasOmittedValues && (batch.params.flags & READ_FLAG.noValues) === 0)
       this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads for other groups may also be waiting for the in-flight capacity that this batch has freed.
-    if (wasBackingOff || this.#openBatches.length > 0 || this.#backlog.keys > 0) this.#turn.scheduleEnd();
+    if (wasBackingOff || this.#openBatches.length > 0 || this.#backlog.keys > 0) this.turn.scheduleEnd();
   }
 
   /**
@@ -310,16 +281,12 @@ export class ReadPipeline implements ReadLocation {
       return;
     }
     const end = entries.position + call.keyCount;
-    let value: unknown;
     try {
-      value = call.decodeResult(entries);
+      this.#pending.resolve(call, call.decodeResult(entries));
     } catch (error) {
       entries.skip(end - entries.position);
       this.#pending.reject(call, error);
-      return;
     }
-    // `pending.settle` only marks the call as settled, and returns true if it was still pending.
-    if (this.#pending.settle(call)) call.resolve(value);
   }
 
   /**
@@ -327,13 +294,9 @@ export class ReadPipeline implements ReadLocation {
    * batches, each of which is filled until its values take half a frame.
    */
   #handleTruncatedResponse(batch: ReadBatch, body: Uint8Array): void {
-    const keys = decodeReadKeys(frameBody(batch.frame));
     const { entries } = decodeReadResult(body);
-    let index = 0;
     let batchBytesLeft = 0;
-    for (const call of batch.calls) {
-      const start = index;
-      index += call.keyCount;
+    for (const { call, keys } of unbatchReads(batch)) {
       // The total size of the call's values, or 0 if none of them was omitted.
       const valueBytes = entries.peekOmittedBytes(call.keyCount);
       if (valueBytes === 0 || call.isSettled) {
@@ -342,42 +305,42 @@ export class ReadPipeline implements ReadLocation {
       }
       entries.skip(call.keyCount);
       if (batch.calls.length === 1) {
-        this.#pending.reject(call, responseTooLarge(valueBytes, this.#channel.limits.frameBytesMax));
+        this.#pending.reject(call, responseTooLarge(valueBytes, this.channel.limits.frameBytesMax));
         continue;
       }
       batchBytesLeft -= valueBytes;
       if (batchBytesLeft < 0) {
         this.#startBatch(batch.shard, batch.params);
-        batchBytesLeft = this.#channel.limits.frameBytesMax / 2 - valueBytes;
+        batchBytesLeft = this.channel.limits.frameBytesMax / 2 - valueBytes;
       }
-      this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
+      this.enqueue(batch.shard, call, keys, batch.params);
       // This read is so large that it needs a batch of its own.
       if (batchBytesLeft < 0) this.#startBatch(batch.shard, batch.params);
     }
-    this.#turn.scheduleEnd();
+    this.turn.scheduleEnd();
   }
 
   onBatchRejected(batch: ReadBatch, error: EraftError): void {
     batch.isInFlight = false;
     if (error.code === 'ERAFT_WRONG_SHARD') {
       this.#removeBatch(batch);
-      this.#owner.onStaleRoute(batch.shard, unbatchReads(batch));
+      this.#backlog.misrouted.add({ shard: batch.shard, reads: unbatchReads(batch) });
+      if (this.#shardMap.isCurrent(batch.shard)) this.#shardMap.markStale(batch.shard);
+      this.turn.scheduleEnd();
       return;
     }
-    this.#lastError = error;
+    this.lastError = error;
     const allowsStaleData = batch.params.consistency === CONSISTENCY.stale;
     // Execution continues below: `ERAFT_KEY_LOCKED` is retryable, so the new batches are sent after the backoff.
     if (error.code === 'ERAFT_KEY_LOCKED' && (batch.calls.length > 1 || allowsStaleData))
       this.#rebatchBlockedReads(batch);
     if (isRetryableRead(error)) {
-      // If the node itself has failed, drop the connection so that the retry can reach another node.
-      if (isNodeFailure(error)) this.#channel.fail(error);
-      this.#backoff.wait(() => this.flush());
+      this.retryLater(error);
       return;
     }
     this.#removeBatch(batch);
     for (const call of batch.calls) this.#pending.reject(call, error);
-    this.#turn.scheduleEnd();
+    this.turn.scheduleEnd();
   }
 
   /**
@@ -394,16 +357,6 @@ export class ReadPipeline implements ReadLocation {
       this.enqueue(batch.shard, call, keys, params);
     }
     this.#startBatch(batch.shard, params);
-  }
-
-  /** Cancels the retry delay after a reconnect. */
-  onUp(): void {
-    this.#backoff.reset();
-  }
-
-  /** Called when the transport has ended permanently. */
-  onEnded(): void {
-    this.#backoff.cancel();
   }
 }
 

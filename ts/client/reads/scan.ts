@@ -12,10 +12,10 @@ import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import { type Channel, ignoreResponse } from '../channel.js';
+import type { ClientLifecycle } from '../call.js';
+import type { Channel } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
-import type { ClientLifecycle } from '../lifecycle.js';
 import {
   CALL_OPTION_NAMES,
   READ_OPTION_NAMES,
@@ -169,15 +169,8 @@ function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<Own
 
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
 function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
-  if (!channel.isUp || channel.generation !== generation) return;
-  channel.send(
-    encodeCloseReadSnapshot(id, shard.group, /* requestId, set by `send` */ 0),
-    FRAME.closeReadSnapshot,
-    shard.group,
-    // The timeout in milliseconds. It is minimal, because the response is ignored.
-    1,
-    ignoreResponse(FRAME.readSnapshotClosed),
-  );
+  const frame = encodeCloseReadSnapshot(id, shard.group, /* requestId, set by the channel */ 0);
+  channel.sendRelease(generation, frame, FRAME.closeReadSnapshot, FRAME.readSnapshotClosed, shard.group);
 }
 
 /** Implements `KeyValue.scan` and `KeyValue.snapshot`. */
@@ -390,7 +383,7 @@ export class Scanner {
       value: codec.value(entry.value),
       revision: entry.revision,
     }));
-    return { page: { ...rawPage, entries, lastKey: rawPage.lastKey }, shard, generation };
+    return { page: { ...rawPage, entries }, shard, generation };
   }
 }
 
@@ -401,7 +394,7 @@ export class Scanner {
 function copyOptions(options: ScanOptions | undefined): ScanOptions | undefined {
   if (typeof options !== 'object' || options === null) return options;
   const copied = { ...options };
-  for (const name of ['prefix', 'gte', 'gt', 'lt', 'lte'] as const) {
+  for (const name of BOUNDS) {
     const bound = copied[name];
     if (types.isUint8Array(bound)) copied[name] = new Uint8Array(bound);
   }

@@ -94,6 +94,17 @@ const FOREIGN_CLUSTER_MS = 10_000;
 /** The maximum number of discovered addresses that are kept in addition to the configured ones. */
 const DISCOVERED_ENDPOINTS_MAX = 64;
 
+class DialRound {
+  /** The number of endpoints dialled in this round. */
+  attempts = 0;
+  /** The endpoints that failed with an `isPermanentError` in this round, with their errors. */
+  readonly permanentErrors = new Map<string, EraftError>();
+  /** Set if a node rejected the credentials in this round. */
+  authError: EraftError | undefined;
+  /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
+  readonly foreignEndpoints = new Map<string, EraftError>();
+}
+
 export class NetworkTransport implements ClientTransport {
   readonly #options: NetworkTransportOptions;
   readonly #listener: ConnectionListener;
@@ -114,14 +125,7 @@ export class NetworkTransport implements ClientTransport {
   #nextEndpointIndex: number;
   /** The ids of the nodes that have reported their own removal. */
   readonly #removedNodes = new Set<number>();
-  /** The number of endpoints dialled in this round. */
-  #attempts = 0;
-  /** The endpoints that failed with an `isPermanentError` in this round, with their errors. */
-  readonly #permanentErrors = new Map<string, EraftError>();
-  /** Set if a node rejected the credentials in this round. */
-  #authError: EraftError | undefined;
-  /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
-  readonly #foreignEndpoints = new Map<string, EraftError>();
+  #round = new DialRound();
   /** The time at which the last connection was established. -Infinity if there has been none. */
   #connectedAt = Number.NEGATIVE_INFINITY;
   /** The time at which the last connection was lost. Infinity until that first happens. */
@@ -149,7 +153,8 @@ export class NetworkTransport implements ClientTransport {
     this.#nextEndpointIndex = Math.floor(options.random() * options.endpoints.length);
     this.#backoff = new Backoff(options.clock, options.random, { initialMs: 50, maxMs: 2_000 });
     this.#leaderConnections = new LeaderConnections({
-      ...options,
+      clock: options.clock,
+      random: options.random,
       // With `direct`, a node rejects requests for groups that it does not lead, instead of forwarding them.
       dial: (address, events) => this.#createSocket(address, events, FEATURE.direct),
       onFrame: (frame) => this.#events?.onFrame(frame),
@@ -308,12 +313,12 @@ export class NetworkTransport implements ClientTransport {
   #dialNext(lostAddress = ''): void {
     if (this.#events === undefined || this.#mainSocket !== undefined || this.#diallingSocket !== undefined) return;
     const leader = this.#leader;
-    if (this.#attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {
+    if (this.#round.attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {
       this.#leader = undefined; // Try it only once: if it is unreachable, it may no longer be the leader.
       this.#dial(leader.address);
       return;
     }
-    this.#attempts++;
+    this.#round.attempts++;
     this.#dial(this.#nextEndpoint(lostAddress));
   }
 
@@ -347,7 +352,7 @@ export class NetworkTransport implements ClientTransport {
     this.#isNodeRemoved = false;
     // Sessions and revisions are meaningless in another cluster, so accept only this cluster from now on.
     this.#clusterId = welcome.cluster;
-    this.#beginRound();
+    this.#round = new DialRound();
     this.#connectedAt = this.#options.clock.now();
     if (previousSocket !== undefined) {
       previousSocket.close();
@@ -380,24 +385,26 @@ export class NetworkTransport implements ClientTransport {
       else if (this.#isNodeRemoved) this.reportNoLeader();
       return;
     }
-    if (isPermanentError(reason)) this.#permanentErrors.set(socket.address, reason);
-    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#foreignEndpoints.set(socket.address, reason);
-    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
+    if (isPermanentError(reason)) this.#round.permanentErrors.set(socket.address, reason);
+    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#round.foreignEndpoints.set(socket.address, reason);
+    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#round.authError = reason;
     this.#listener.onConnectFailed(reason, socket.address);
     this.#events?.onDown(reason);
-    // A round dials both configured and discovered endpoints. The checks at its end use only the configured ones.
+    if (this.#round.attempts < this.#endpoints.length) this.#dialNext();
+    else this.#onRoundFailed(reason);
+  }
+
+  #onRoundFailed(reason: EraftError): void {
+    // A round dials both configured and discovered endpoints. These checks use only the configured ones.
     const { endpoints: configuredEndpoints } = this.#options;
-    if (this.#attempts < this.#endpoints.length) {
-      this.#dialNext();
-      return;
-    }
-    if (this.#authError !== undefined) this.#events?.onAuthFailed?.(this.#authError);
-    const configuredErrors = configuredEndpoints.map((address) => this.#permanentErrors.get(address));
-    const finalError = this.#authError ?? (configuredErrors.includes(undefined) ? undefined : configuredErrors.at(-1));
+    if (this.#round.authError !== undefined) this.#events?.onAuthFailed?.(this.#round.authError);
+    const configuredErrors = configuredEndpoints.map((address) => this.#round.permanentErrors.get(address));
+    const finalError =
+      this.#round.authError ?? (configuredErrors.includes(undefined) ? undefined : configuredErrors.at(-1));
     if (finalError !== undefined) this.#listener.onPermanentFailure(finalError);
-    const [foreignError] = this.#foreignEndpoints.values();
-    const isClusterReplaced = configuredEndpoints.every((address) => this.#foreignEndpoints.has(address));
-    this.#beginRound();
+    const [foreignError] = this.#round.foreignEndpoints.values();
+    const isClusterReplaced = configuredEndpoints.every((address) => this.#round.foreignEndpoints.has(address));
+    this.#round = new DialRound();
     if (isClusterReplaced && this.#connectedAt > Number.NEGATIVE_INFINITY) {
       this.#end(reason);
       return;
@@ -419,13 +426,6 @@ export class NetworkTransport implements ClientTransport {
       `no node of this client's cluster has responded for ${FOREIGN_CLUSTER_MS / 1_000} s, and ${cause.message}. ` +
       'If the cluster was restored or recreated, connect a new client. Otherwise, correct the endpoints';
     this.#events?.onForeignCluster?.(new EraftError('ERAFT_WRONG_CLUSTER', message, { cause }));
-  }
-
-  #beginRound(): void {
-    this.#attempts = 0;
-    this.#permanentErrors.clear();
-    this.#authError = undefined;
-    this.#foreignEndpoints.clear();
   }
 
   /**

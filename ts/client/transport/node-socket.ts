@@ -88,7 +88,7 @@ export class NodeSocket {
     this.#events = events;
     this.#socket = this.#dial();
     this.#timer = options.clock.after(options.connectTimeoutMs, () => {
-      this.#closeAndReport(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
+      this.fail(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
     });
   }
 
@@ -111,7 +111,9 @@ export class NodeSocket {
 
   /** Closes the connection because of an error, and reports it through `onClosed`. */
   fail(reason: EraftError): void {
-    this.#closeAndReport(reason);
+    if (this.#isClosed) return;
+    this.close();
+    this.#events.onClosed(this, reason);
   }
 
   #dial(): MessageSocket {
@@ -128,7 +130,7 @@ export class NodeSocket {
         onActivity: () => {
           this.#hasReceived = true;
         },
-        onClosed: (reason, cause) => this.#closeAndReport(connectionError(address, reason, cause)),
+        onClosed: (reason, cause) => this.fail(connectionError(address, reason, cause)),
       },
     );
   }
@@ -137,7 +139,7 @@ export class NodeSocket {
     if (this.#isClosed) return;
     this.#hasReceived = true;
     if (!isBinary) {
-      this.#closeAndReport(malformed('text message instead of a binary frame'));
+      this.fail(malformed('text message instead of a binary frame'));
       return;
     }
     if (this.#welcome !== undefined) {
@@ -148,7 +150,7 @@ export class NodeSocket {
       this.#handleWelcome(data);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#closeAndReport(error);
+      this.fail(error);
     }
   }
 
@@ -174,7 +176,7 @@ export class NodeSocket {
       if (this.#isClosed) return;
       if (this.#hasReceived) this.#isPingPending = false;
       else if (this.#isPingPending) {
-        this.#closeAndReport(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
+        this.fail(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
         return;
       } else {
         this.#isPingPending = true;
@@ -182,12 +184,6 @@ export class NodeSocket {
       }
       this.#scheduleLivenessCheck();
     });
-  }
-
-  #closeAndReport(reason: EraftError): void {
-    if (this.#isClosed) return;
-    this.close();
-    this.#events.onClosed(this, reason);
   }
 
   /** Closes gracefully only if the node is known to be responsive. */

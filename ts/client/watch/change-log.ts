@@ -11,9 +11,8 @@ import {
 } from '../../proto/change-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
-import { abortError } from '../call.js';
+import { abortError, type ClientLifecycle } from '../call.js';
 import { createCodec } from '../codec.js';
-import type { ClientLifecycle } from '../lifecycle.js';
 import type { Command } from '../options.js';
 import type { SingleRequests } from '../single-request.js';
 import { assertCommandOk, type ResultDecoder, WriteCall } from '../writes/call.js';

@@ -18,45 +18,11 @@ import {
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
+import { isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
-
-/**
- * A buffer that holds the encoded command headers and data of a batch. Both methods copy to `offset` in `target`, and
- * return the offset after the copy. `from` and `to` are header indexes in `copyHeaders`, and byte offsets in
- * `copyData`.
- */
-interface CommandSource {
-  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number;
-  copyData(target: Uint8Array, offset: number, from: number, to: number): number;
-}
-
-/** Reads the commands from an already built frame. */
-class FrameSource implements CommandSource {
-  readonly frame: Buffer;
-  readonly #dataStart: number;
-
-  constructor(frame: Buffer, headerCount: number) {
-    this.frame = frame;
-    this.#dataStart = writeFrameDataOffset(headerCount);
-  }
-
-  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number {
-    const start = WRITE_FRAME_HEADERS_OFFSET;
-    return this.#copy(target, offset, start + from * COMMAND_HEADER_BYTES, start + to * COMMAND_HEADER_BYTES);
-  }
-
-  copyData(target: Uint8Array, offset: number, from: number, to: number): number {
-    return this.#copy(target, offset, this.#dataStart + from, this.#dataStart + to);
-  }
-
-  #copy(target: Uint8Array, offset: number, from: number, to: number): number {
-    this.frame.copy(target, offset, from, to);
-    return offset + to - from;
-  }
-}
 
 /** A write that was taken out of its batch, so that its destination shard can be chosen again. */
 export interface UnbatchedWrite {
@@ -64,7 +30,7 @@ export interface UnbatchedWrite {
   readonly commands: readonly DecodedCommand[];
 }
 
-/** Decodes a frame back into individual writes. `calls` must be the calls with which the frame was sealed. */
+/** Decodes a frame back into individual writes. `calls` must be calls with which the frame was sealed. */
 export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): UnbatchedWrite[] {
   const commands = decodeCommands(frameBody(frame));
   return calls.map((call) => ({
@@ -74,7 +40,7 @@ export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): Unbat
 }
 
 /**
- * The calls and encoded commands of one batch, before a write session (session.ts) gives it a sequence number. The
+ * The calls and encoded commands of one batch, before a write session (pipeline.ts) gives it a sequence number. The
  * commands are in a scratch buffer while the batch is open, and in a frame once it is sealed.
  */
 export class QueuedBatch implements WriteLocation {
@@ -86,17 +52,13 @@ export class QueuedBatch implements WriteLocation {
   deleteRangeCount = 0;
   /** The buffer into which new calls are encoded. Undefined once the batch is dequeued and accepts no more calls. */
   scratch: CommandBuffer | undefined;
-  #frameSource: FrameSource | undefined;
-  /**
-   * True if the frame holds exactly `calls`. False in a batch made by `extractCall`, which borrows the frame of the
-   * original batch.
-   */
-  #isFrameCurrent = false;
+  #frame: Buffer | undefined;
 
-  constructor(queue: WriteQueue, queuePosition: number, scratch: CommandBuffer | undefined) {
+  constructor(queue: WriteQueue, queuePosition: number, contents: CommandBuffer | Buffer) {
     this.#queue = queue;
     this.queuePosition = queuePosition;
-    this.scratch = scratch;
+    if (contents instanceof CommandBuffer) this.scratch = contents;
+    else this.#frame = contents;
   }
 
   get lastError(): EraftError | undefined {
@@ -118,56 +80,37 @@ export class QueuedBatch implements WriteLocation {
    *
    * A requeued batch reuses its frame if all of its calls are still pending.
    */
-  seal(): Buffer | undefined {
-    const source: CommandSource | undefined = this.scratch ?? this.#frameSource;
-    if (source === undefined) throw new Error('cannot seal a batch without commands');
-    let headerCount = 0;
-    let dataBytes = 0;
-    let pendingCount = 0;
-    for (const call of this.calls) {
-      if (call.isSettled) continue;
-      headerCount += call.headerCount;
-      dataBytes += call.dataBytes;
-      pendingCount++;
+  seal(scratchPool: BufferPool<CommandBuffer>): Buffer | undefined {
+    if (this.scratch !== undefined) this.#frame = finishFrame(this.scratch, scratchPool);
+    this.scratch = undefined;
+    if (this.#frame === undefined || !isAwaited(this.calls)) return undefined;
+    if (this.calls.some((call) => call.isSettled)) {
+      this.calls = this.calls.filter((call) => !call.isSettled);
+      this.#frame = rebatchWrites(unbatchWrites(this.#frame, this.calls), scratchPool);
     }
-    if (pendingCount === 0) return undefined;
-    if (this.#frameSource !== undefined && this.#isFrameCurrent && pendingCount === this.calls.length)
-      return this.#frameSource.frame;
-    const frame = allocateWriteFrame(headerCount, dataBytes);
-    const dataStart = writeFrameDataOffset(headerCount);
-    if (this.scratch !== undefined && pendingCount === this.calls.length) {
-      source.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
-      source.copyData(frame, dataStart, 0, dataBytes);
-    } else {
-      this.#copyPendingCalls(source, frame, dataStart);
-    }
-    this.#frameSource = new FrameSource(frame, headerCount);
-    this.#isFrameCurrent = true;
-    return frame;
+    return this.#frame;
   }
+}
 
-  #copyPendingCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
-    const pendingCalls = this.calls.filter((call) => !call.isSettled);
-    let headerOffset = WRITE_FRAME_HEADERS_OFFSET;
-    let dataOffset = dataStart;
-    for (const call of pendingCalls) {
-      const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_OFFSET) / COMMAND_HEADER_BYTES;
-      const newDataOffset = dataOffset - dataStart;
-      headerOffset = source.copyHeaders(frame, headerOffset, call.firstHeader, call.firstHeader + call.headerCount);
-      dataOffset = source.copyData(frame, dataOffset, call.dataOffset, call.dataOffset + call.dataBytes);
-      call.firstHeader = newFirstHeader;
-      call.dataOffset = newDataOffset;
-    }
-    this.calls = pendingCalls;
+/** Builds a frame of writes from another frame, and stores their new positions in their calls. */
+function rebatchWrites(writes: readonly UnbatchedWrite[], scratchPool: BufferPool<CommandBuffer>): Buffer {
+  const scratch = scratchPool.acquire();
+  for (const { call, commands } of writes) {
+    call.firstHeader = scratch.headerCount;
+    for (const { kind, flags, parts, key, value, number } of commands)
+      scratch.add(kind, flags, parts, key, value, number);
   }
+  return finishFrame(scratch, scratchPool);
+}
 
-  /** Returns a new batch with just one call of this sealed batch. */
-  extractCall(call: WriteCall): QueuedBatch {
-    const batch = new QueuedBatch(this.#queue, this.queuePosition, /* scratch */ undefined);
-    batch.#frameSource = this.#frameSource;
-    batch.calls = [call];
-    return batch;
-  }
+/** Copies the commands into a frame, and releases their buffer. */
+function finishFrame(scratch: CommandBuffer, scratchPool: BufferPool<CommandBuffer>): Buffer {
+  const { headerCount, dataBytes } = scratch;
+  const frame = allocateWriteFrame(headerCount, dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
+  scratch.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
+  scratchPool.release(scratch);
+  return frame;
 }
 
 /** The count and size of the unsent writes of all groups, their limits, and a pool of encoding buffers. */
@@ -232,18 +175,16 @@ export class WriteQueue {
   enqueue(call: WriteCall, commands: readonly Command[]): void {
     if (commands.length > this.#batchCommandsMax())
       throw batchTooLarge(commands.length, this.#batchCommandsMax(), 'commands');
-    const batch = this.#currentBatch();
-    if (this.#tryEncode(batch, call, commands)) {
-      this.#addCall(batch, call);
-      return;
+    let batch = this.#currentBatch();
+    if (!this.#tryEncode(batch, call, commands)) {
+      // `#tryEncode` has stored the encoded size in `call`. If that is within the limit, the call fits a new batch.
+      const bytes = EMPTY_BATCH_BYTES + encodedBytes(call);
+      if (bytes > LIMITS.batchBytesMax) throw batchTooLarge(bytes, LIMITS.batchBytesMax, 'bytes');
+      batch = this.#startBatch();
+      this.#tryEncode(batch, call, commands);
     }
-    // Even though it failed, `#tryEncode` has stored the encoded size in `call`. If that size is within the limit, the
-    // second `#tryEncode` below cannot fail.
-    if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
-      throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
-    const newBatch = this.#startBatch();
-    this.#tryEncode(newBatch, call, commands);
-    this.#addCall(newBatch, call);
+    batch.calls.push(call);
+    this.#countCall(batch, call);
   }
 
   #batchCommandsMax(): number {
@@ -261,17 +202,17 @@ export class WriteQueue {
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
     call.firstHeader = scratch.headerCount;
-    call.dataOffset = scratch.dataBytes;
+    const dataOffset = scratch.dataBytes;
     try {
       for (const command of commands) this.#encodeOne(scratch, command);
     } catch (error) {
-      scratch.rollBack(call.firstHeader, call.dataOffset);
+      scratch.rollBack(call.firstHeader, dataOffset);
       throw error;
     }
     call.headerCount = scratch.headerCount - call.firstHeader;
-    call.dataBytes = scratch.dataBytes - call.dataOffset;
+    call.dataBytes = scratch.dataBytes - dataOffset;
     const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headerCount <= this.#batchCommandsMax();
-    if (!fits) scratch.rollBack(call.firstHeader, call.dataOffset);
+    if (!fits) scratch.rollBack(call.firstHeader, dataOffset);
     else if (isDeleteRange) batch.deleteRangeCount++;
     return fits;
   }
@@ -308,12 +249,6 @@ export class WriteQueue {
     return batch;
   }
 
-  /** Registers a call whose commands were encoded into `batch`. */
-  #addCall(batch: QueuedBatch, call: WriteCall): void {
-    batch.calls.push(call);
-    this.#countCall(batch, call);
-  }
-
   #countCall(batch: QueuedBatch, call: WriteCall): void {
     call.location = batch;
     this.#pendingCallCount++;
@@ -334,20 +269,12 @@ export class WriteQueue {
   /** Removes and seals the first batch that still has a pending call. */
   dequeue(): { batch: QueuedBatch; frame: Buffer } | undefined {
     for (let batch = this.#batches.shift(); batch !== undefined; batch = this.#batches.shift()) {
-      const frame = batch.seal();
-      this.#releaseScratch(batch);
+      const frame = batch.seal(this.#backlog.scratchPool);
       if (frame === undefined) continue;
-      for (const call of batch.calls) if (!call.isSettled) this.uncountCall(call);
+      for (const call of batch.calls) this.uncountCall(call);
       return { batch, frame };
     }
     return undefined;
-  }
-
-  #releaseScratch(batch: QueuedBatch): void {
-    const { scratch } = batch;
-    if (scratch === undefined) return;
-    batch.scratch = undefined;
-    this.#backlog.scratchPool.release(scratch);
   }
 
   /** Empties the queue, and returns its pending calls as individual writes. */
@@ -369,28 +296,19 @@ export class WriteQueue {
     for (const call of batch.calls) if (!call.isSettled) this.#countCall(batch, call);
   }
 
+  /** Requeues one write of a dequeued batch as a batch of its own. */
+  requeueAlone(write: UnbatchedWrite, { queuePosition }: QueuedBatch): void {
+    const batch = new QueuedBatch(this, queuePosition, rebatchWrites([write], this.#backlog.scratchPool));
+    batch.calls.push(write.call);
+    this.requeue(batch);
+  }
+
   /** True if the queue holds no pending calls. */
   get isEmpty(): boolean {
     return this.#pendingCallCount === 0;
   }
 }
 
-/**
- * Returns the lowest `WriteCall.order` (a number that grows with each write call) among the calls that may still be
- * applied, or Infinity if there are none.
- */
-export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
-  let earliest = Number.POSITIVE_INFINITY;
-  for (const { calls } of batches)
-    for (const { mayStillApply, order } of calls) if (mayStillApply && order < earliest) earliest = order;
-  return earliest;
-}
-
 function encodedBytes(call: WriteCall): number {
   return call.headerCount * COMMAND_HEADER_BYTES + call.dataBytes;
-}
-
-/** Returns the size of a batch that contains only this call. */
-function singleCallBatchBytes(call: WriteCall): number {
-  return EMPTY_BATCH_BYTES + encodedBytes(call);
 }

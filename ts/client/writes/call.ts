@@ -40,7 +40,6 @@ export class WriteCall extends Call {
    */
   readonly keys: readonly unknown[];
   readonly codec: Codec<unknown, unknown>;
-  readonly #resolve: (value: never) => void;
   location: WriteLocation | undefined;
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
@@ -50,12 +49,11 @@ export class WriteCall extends Call {
    */
   isBlocked = false;
   /**
-   * This field and the next three locate the call in its encoded batch, which has an array of fixed-size command
+   * This field and the next two locate the call in its encoded batch, which has an array of fixed-size command
    * headers and a data area for keys and values.
    */
   firstHeader = 0;
   headerCount = 0;
-  dataOffset = 0;
   dataBytes = 0;
 
   constructor(
@@ -66,8 +64,7 @@ export class WriteCall extends Call {
     codec: Codec<unknown, unknown>,
     keys: readonly unknown[],
   ) {
-    super(deadline, reject);
-    this.#resolve = resolve;
+    super(deadline, reject, resolve);
     this.decoder = decoder;
     this.codec = codec;
     this.keys = keys;
@@ -105,14 +102,6 @@ export class WriteCall extends Call {
       return new EraftError('ERAFT_UNAVAILABLE', 'the write was not sent: earlier requests were not confirmed');
     const reason = cause?.message ?? 'the cluster has not responded yet';
     return new EraftError('ERAFT_UNAVAILABLE', `the write was not sent: ${reason}`, { cause });
-  }
-
-  /**
-   * Resolves the promise. Call it only after `PendingCalls.settle` has returned true, which shows that the call was
-   * still pending.
-   */
-  resolve(value: unknown): void {
-    this.#resolve(value as never);
   }
 }
 
@@ -298,7 +287,7 @@ export function settleApplied(calls: readonly WriteCall[], result: ResultReader,
  */
 function settleWithoutResult(call: WriteCall, revision: number, pending: PendingCalls): void {
   if (call.decoder.returnsOnlyRevision) {
-    if (pending.settle(call)) call.resolve({ revision });
+    pending.resolve(call, { revision });
   } else {
     pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
   }
@@ -323,7 +312,7 @@ function settleOne(
   }
   // `deletion` is the progress of a `deleteRange` call, and is undefined for other calls.
   if (call.decoder.deletion?.isComplete === false) return false;
-  if (pending.settle(call)) call.resolve(value);
+  pending.resolve(call, value);
   return true;
 }
 
@@ -354,7 +343,7 @@ export function settleWithoutStoredResults(
     // Zero means that the revision is no longer known either.
     const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
     if (call.decoder.returnsOnlyRevision && revision > 0) {
-      if (pending.settle(call)) call.resolve({ revision });
+      pending.resolve(call, { revision });
     } else {
       pending.reject(
         call,

@@ -7,27 +7,41 @@
 //   the range that an unfinished deleteRange may still delete.
 //
 // SAFETY: a waiting write is not overtaken, and a range deletion removes no write that was called after it.
-// Claim:   `holdBack` stops a write that may touch a key of an earlier waiting write, or of a deletion's unsent step.
+// Claim:   `findObstacle` stops a write that may touch a key of an earlier waiting write or a deletion's unsent step.
 // Why:     a deletion's barrier covers the shards that it has yet to reach, and the current shard while that may need
 //          another step. If a write with one key waits for a barrier, later writes to that key wait for the same
 //          barrier. If it does not name its keys, all later writes to its shard wait. The keys of every other waiting
 //          write are recorded.
-// Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order.
+// Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
+//          write is routed while the queue `isOutdated`.
 // Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
-import { COMMAND } from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
-import { contains, EMPTY_RANGE, overlaps, type Range } from '../range.js';
+import type { Lane } from '../pipeline.js';
+import { EMPTY_RANGE, overlaps, type Range, RangeSet } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import type { WriteCall, WriteLocation } from './call.js';
-import type { WritePipeline } from './pipeline.js';
 
-/** A write's keys are compared with at most this many deletions. With more, it waits for those of its whole shard. */
-const COMPARED_DELETIONS_MAX = 64;
+/** Identifies the pipeline for a write. */
+export interface Route {
+  readonly lane: Lane;
+  readonly shard: Shard;
+}
+
+/** A pipeline whose writes others can depend on. See `WritePipeline`. */
+interface PipelineState extends Route {
+  readonly isDetached: boolean;
+  readonly isStalled: boolean;
+  tryFinishSplit(): boolean;
+}
+
+/** What a write waits for. 'deletion in shard' applies to a write that does not name all of its keys. */
+type Obstacle = 'barrier' | 'deletion in shard' | 'waiting write' | 'responses';
 
 /** A write, with the key hashes and the shards that it touches. A step of a deleteRange has one shard and no hashes. */
 export interface LocatedWrite {
@@ -80,7 +94,7 @@ interface TrackedWrite {
   readonly call: WriteCall;
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
-  readonly pipeline: WritePipeline;
+  readonly pipeline: PipelineState;
 }
 
 interface DeletionBarrier {
@@ -106,8 +120,11 @@ export class DependencyQueue implements WriteLocation {
   #tracked: TrackedWrite[] = [];
   readonly #trackedByKeyHash = new Map<number, TrackedWrite[]>();
   /** The pipelines whose shard has split. */
-  readonly #splitBarriers = new Set<WritePipeline>();
+  readonly #splitBarriers = new Set<PipelineState>();
   readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
+  /** The union of the deletion barriers that precede the next write to be routed. */
+  #deletedRanges = new RangeSet();
+  #isOutdated = false;
   /** True if the next `release` may find a waiting write that can be routed. */
   #mayRelease = false;
 
@@ -123,32 +140,41 @@ export class DependencyQueue implements WriteLocation {
     );
   }
 
+  /** True if writes have returned or the shard map has changed, so that only `release` can tell which writes wait. */
+  get isOutdated(): boolean {
+    return this.#isOutdated;
+  }
+
+  markOutdated(): void {
+    this.#isOutdated = true;
+  }
+
   // Dependencies on barriers and waiting writes.
 
-  /** Returns true if the write must wait for a barrier or a waiting write. Later writes then stay behind it. */
-  holdBack(write: LocatedWrite): boolean {
-    const { call, commands, shards } = write;
+  findObstacle(write: LocatedWrite): Obstacle | undefined {
+    const { commands, shards } = write;
+    if (this.#isBehindSplit(shards)) return 'barrier';
     // The start of a watch changes no key. If it waited, the watch would miss the later writes that do not wait.
-    if (commands[0]?.kind === COMMAND.retainChanges) return this.#isBehindSplit(shards);
-    if (this.#isBehindSplit(shards) || shards.some((shard) => this.#holdBehindDeletion(write, shard))) {
-      if (commands.length > 1 || call.decoder.deletion !== undefined) this.#recordWaiting(write);
-      return true;
+    if (commands[0]?.kind === COMMAND.retainChanges) return undefined;
+    if (this.#deletionBarriers.size > 0) {
+      // A Redis request can access keys that it does not name.
+      if (commands[0]?.kind === COMMAND.redis && shards.some((shard) => this.#deletedRanges.overlaps(shard)))
+        return 'deletion in shard';
+      if (shards.some(({ group }) => this.#closedGroups.has(group))) return 'barrier';
+      if (commands.some((command) => touches(command, this.#deletedRanges))) return 'barrier';
     }
-    if (!this.#followsWaitingWrite(write)) return false;
-    this.#recordWaiting(write);
-    return true;
+    return this.#followsWaitingWrite(write) ? 'waiting write' : undefined;
   }
 
-  /** Keeps later writes behind a write that waits for the responses to earlier ones. Every `release` retries it. */
-  holdForResponses(write: LocatedWrite): void {
-    this.#recordWaiting(write);
-    this.#mayRelease = true;
-  }
-
-  #recordWaiting({ call, hashes, shards }: LocatedWrite): void {
+  /** Keeps later writes behind a write that has to wait. */
+  recordWaiting({ call, commands, hashes, shards }: LocatedWrite, obstacle: Obstacle): void {
+    // The queue does not learn of responses, so every `release` retries the write.
+    if (obstacle === 'responses') this.#mayRelease = true;
+    if (obstacle === 'deletion in shard')
+      for (const shard of shards) if (this.#deletedRanges.overlaps(shard)) this.#closedGroups.add(shard.group);
     const { deletion } = call.decoder;
     if (deletion !== undefined) this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ false);
-    else {
+    else if (commands.length > 1 || obstacle === 'waiting write' || obstacle === 'responses') {
       for (const hash of hashes) this.#waitingKeyHashes.add(hash);
       for (const { group } of shards) this.#waitingGroups.add(group);
     }
@@ -166,28 +192,16 @@ export class DependencyQueue implements WriteLocation {
     return false;
   }
 
-  #holdBehindDeletion({ call, commands }: LocatedWrite, shard: Shard): boolean {
-    if (this.#closedGroups.has(shard.group)) return true;
-    let comparedCount = 0;
-    for (const [{ order }, { range }] of this.#deletionBarriers) {
-      if (order >= call.order || !overlaps(range, shard)) continue;
-      // A Redis request can access keys that it does not name.
-      if (++comparedCount > COMPARED_DELETIONS_MAX || commands.some(({ kind }) => kind === COMMAND.redis)) {
-        this.#closedGroups.add(shard.group);
-        return true;
-      }
-      if (commands.some((command) => touches(command, range))) return true;
-    }
-    return false;
-  }
-
   #setDeletionBarrier(call: WriteCall, range: Range, isDetached: boolean): void {
     if (range === EMPTY_RANGE) this.#deletionBarriers.delete(call);
-    else this.#deletionBarriers.set(call, { range, isDetached });
+    else {
+      this.#deletionBarriers.set(call, { range, isDetached });
+      this.#deletedRanges.add(range);
+    }
   }
 
   /** Holds back all writes to the range of a pipeline whose shard has split. */
-  addSplitBarrier(pipeline: WritePipeline): void {
+  addSplitBarrier(pipeline: PipelineState): void {
     this.#splitBarriers.add(pipeline);
   }
 
@@ -202,7 +216,7 @@ export class DependencyQueue implements WriteLocation {
   }
 
   /** Records a write in any other pipeline, until it has received a response. */
-  track({ call, hashes, shards }: LocatedWrite, pipeline: WritePipeline): void {
+  track({ call, hashes, shards }: LocatedWrite, pipeline: PipelineState): void {
     const { deletion } = call.decoder;
     if (deletion === undefined) this.#addTracked({ call, hashes, shards, pipeline });
     else this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ true);
@@ -212,10 +226,10 @@ export class DependencyQueue implements WriteLocation {
    * Returns the pipeline that holds the tracked earlier writes to the same keys, undefined if there are none, or 'wait'
    * if the write cannot be queued after them.
    */
-  pipelineOfEarlierWrites({ call, hashes, coordinator }: LocatedWrite): WritePipeline | undefined | 'wait' {
+  pipelineOfEarlierWrites({ call, hashes, coordinator }: LocatedWrite): PipelineState | undefined | 'wait' {
     if (call.decoder.deletion !== undefined)
       return this.#hasTrackedWriteIn(coordinator, call.order) ? 'wait' : undefined;
-    let pipeline: WritePipeline | undefined;
+    let pipeline: PipelineState | undefined;
     for (const hash of hashes) {
       const earlier = this.#unfinishedWrites(hash)?.at(-1);
       if (earlier === undefined) continue;
@@ -278,10 +292,10 @@ export class DependencyQueue implements WriteLocation {
 
   /** Adds writes that a shard's pipeline has handed back unapplied, and restores call order. */
   addReturned(writes: readonly UnbatchedWrite[]): void {
-    for (const write of writes) this.#insert(write);
+    for (const { call, commands } of writes) this.#insert({ call, commands: withCrossShardFlag(commands, false) });
     this.#waiting = new Map([...this.#waiting].sort(([a], [b]) => a.order - b.order));
     this.#pruneTracked();
-    this.#mayRelease = true;
+    this.markOutdated();
   }
 
   #insert({ call, commands }: UnbatchedWrite): void {
@@ -291,52 +305,59 @@ export class DependencyQueue implements WriteLocation {
     this.#backlog.add(call);
   }
 
-  /** Makes the next `release` route the waiting writes again, because their shards may have changed. */
-  onShardMapChanged(): void {
-    this.#mayRelease = true;
-  }
-
   /**
    * Removes the dependencies that have ended, and offers the waiting writes to the router in call order.
    *
-   * @param tryFinishSplit - Returns true if the barrier of a pipeline whose shard has split can be lifted.
    * @param tryRoute - Returns false if the write must keep waiting.
    */
-  release(
-    tryFinishSplit: (pipeline: WritePipeline) => boolean,
-    tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean,
-  ): void {
+  release(tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean): void {
     // To amortize the cost, prune only once the middle write is settled: writes finish roughly in order, so about half
     // can then be removed.
     if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#pruneTracked();
-    if (!this.#liftBarriers(tryFinishSplit) && !this.#mayRelease) return;
+    if (!this.#liftBarriers() && !this.#mayRelease && !this.#isOutdated) return;
+    this.#isOutdated = false;
     this.#mayRelease = false;
     this.#waitingKeyHashes.clear();
     this.#waitingGroups.clear();
     this.#closedGroups.clear();
+    this.#deletedRanges = new RangeSet();
+    // A waiting deletion sets its barrier again when it is routed. The others take effect at their place in the order.
+    const sent = [...this.#deletionBarriers].filter(([call]) => !this.#waiting.has(call));
+    sent.sort(([a], [b]) => b.order - a.order);
     for (const [call, commands] of this.#waiting) {
+      for (let next = sent.at(-1); next !== undefined && next[0].order < call.order; next = sent.at(-1)) {
+        this.#deletedRanges.add(next[1].range);
+        sent.pop();
+      }
       // The pipeline that accepts the write counts it again.
       this.#backlog.remove(call);
       if (tryRoute(call, commands)) this.#waiting.delete(call);
       else this.#backlog.add(call);
     }
+    for (const [, { range }] of sent.reverse()) this.#deletedRanges.add(range);
   }
 
   /** Returns true if a barrier has ended. */
-  #liftBarriers(tryFinishSplit: (pipeline: WritePipeline) => boolean): boolean {
+  #liftBarriers(): boolean {
     const countBefore = this.#splitBarriers.size + this.#deletionBarriers.size;
     if (countBefore === 0) return false;
-    for (const pipeline of this.#splitBarriers) if (tryFinishSplit(pipeline)) this.#splitBarriers.delete(pipeline);
+    for (const pipeline of this.#splitBarriers) if (pipeline.tryFinishSplit()) this.#splitBarriers.delete(pipeline);
     for (const [call, { isDetached }] of this.#deletionBarriers)
       if (isDetached ? !call.mayStillApply : call.isSettled) this.#deletionBarriers.delete(call);
     return this.#splitBarriers.size + this.#deletionBarriers.size < countBefore;
   }
 
-  /** Moves the deadlines of the writes that were called after `earlier` by `ms`, but not past its own deadline. */
-  extendDeadlinesAfter(earlier: WriteCall, ms: number): void {
-    for (const call of this.#waiting.keys())
-      if (call.order > earlier.order && call.deadline < earlier.deadline)
-        call.deadline = Math.min(call.deadline + ms, earlier.deadline);
+  /** Takes back a deleteRange that has finished one step. The router builds the command for the next one. */
+  continueDeletion(call: WriteCall, now: number): void {
+    const stepMs = Math.max(0, (call.decoder.deletion?.takeNextDeadline(now) ?? call.deadline) - call.deadline);
+    // The step's duration counts neither against the deletion nor against the writes that wait for it. The timer of
+    // `PendingCalls` finds the later deadlines when it fires for the old ones.
+    call.deadline += stepMs;
+    for (const later of this.#waiting.keys())
+      if (later.order > call.order && later.deadline < call.deadline)
+        later.deadline = Math.min(later.deadline + stepMs, call.deadline);
+    call.isBlocked = false;
+    this.addReturned([{ call, commands: [] }]);
   }
 
   /**
@@ -357,7 +378,15 @@ export class DependencyQueue implements WriteLocation {
   }
 }
 
-function touches({ kind, key, value }: Command, range: Range): boolean {
-  if (kind === COMMAND.deleteRange) return overlaps(range, { first: Buffer.from(key), end: Buffer.from(value) });
-  return key.length > 0 && contains(range, Buffer.from(key));
+function touches({ kind, key, value }: Command, ranges: RangeSet): boolean {
+  if (kind === COMMAND.deleteRange) return ranges.overlaps({ first: Buffer.from(key), end: Buffer.from(value) });
+  return key.length > 0 && ranges.contains(Buffer.from(key));
+}
+
+/** Sets or clears the cross-shard flag of the first command. */
+export function withCrossShardFlag<C extends Command>(commands: readonly C[], isCrossShard: boolean): C[] {
+  const flag = isCrossShard ? COMMAND_FLAG.crossShard : 0;
+  return commands.map((command, i) =>
+    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },
+  );
 }

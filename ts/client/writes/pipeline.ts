@@ -1,6 +1,6 @@
 // Batches the writes for one Raft group, sends them within a session, retries them and distributes the results.
 //
-// A *session* numbers its batches, so that a retried batch is applied once (session.ts).
+// A *session* numbers its batches, so that a retried batch is applied once (Raft thesis, §6.3).
 //
 // A *copy* is one transmission of a batch. A batch is *in doubt* if a copy may have reached the log without a response
 // arriving. A session is *retired* when it receives no new batches.
@@ -22,29 +22,33 @@
 // because later batches of the session depend on it. Starting a new session at every timeout would instead leave all of
 // those later writes in doubt.
 
-import { Backoff } from '../../base/backoff.js';
-import type { Clock, Random } from '../../base/clock.js';
+import type { Backoff } from '../../base/backoff.js';
+import type { Random } from '../../base/clock.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { encodeRegisterFrame, generateSessionSecret, stampSession } from '../../proto/command-batch.js';
+import {
+  encodeRegisterFrame,
+  generateSessionSecret,
+  type SessionCredentials,
+  stampSession,
+} from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { PendingCalls } from '../call.js';
+import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
 import { type Channel, isNodeFailure, type ResponseHandler } from '../channel.js';
-import { GroupInflight, type InflightLimiter, SendWindow, StallDetector } from '../flow-control.js';
 import type { Command } from '../options.js';
-import type { Shard } from '../shard-map.js';
-import type { Turn } from '../turn.js';
+import { type InflightLimiter, LANE, type Lane, Pipeline, SendWindow } from '../pipeline.js';
+import type { ClientShardMap, Shard } from '../shard-map.js';
+import { type QueuedBatch, type UnbatchedWrite, unbatchWrites, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import {
-  earliestUnfinishedOrder,
-  type QueuedBatch,
-  type UnbatchedWrite,
-  type WriteBacklog,
-  WriteQueue,
-} from './batch-queue.js';
-import { markBlockedCalls, settleApplied, settleWithoutStoredResults, type WriteCall } from './call.js';
-import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBatch } from './session.js';
+  markBlockedCalls,
+  settleApplied,
+  settleWithoutStoredResults,
+  type WriteCall,
+  type WriteLocation,
+} from './call.js';
+import { type DependencyQueue, locateWrite } from './dependency-queue.js';
 
 const REGISTRATION_TIMEOUT_MS_MIN = 1_000;
 
@@ -56,59 +60,29 @@ interface WritePipelineOptions {
   readonly backlog: WriteBacklog;
   /** The limit on frames and bytes in flight, which all groups share. */
   readonly inflight: InflightLimiter;
-  /** The clock and the jitter for retry delays. */
-  readonly clock: Clock;
-  readonly random: Random;
+  readonly shardMap: ClientShardMap;
+  /** Takes the writes that this pipeline cannot apply. */
+  readonly dependencies: DependencyQueue;
+  readonly backoff: Backoff;
   /** The random source for session secrets. If undefined, the operating system's secure generator is used. */
   readonly secretRandom: Random | undefined;
   /** The timeout of a request for which no caller is waiting. */
   readonly timeoutMs: number;
 }
 
-/** The pipeline's interface to the router, which assigns each write to the pipeline of its shard. */
-export interface WritePipelineOwner {
-  /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
-  onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void;
-  /**
-   * Returns writes to the router because a cross-shard transaction has locked some of their keys, or because they must
-   * wait for earlier writes. None of them was or will be applied.
-   *
-   * @param blockingGroup - If the blocked batch is itself a cross-shard transaction, the other shard in which it could
-   *   not lock its keys.
-   */
-  onBlocked(writes: readonly UnbatchedWrite[], blockingGroup?: number): void;
-  /**
-   * Asks the router to stop sending new writes to a pipeline. Called if a batch is in doubt and also blocked by a
-   * transaction lock, possibly for a long time.
-   *
-   * @param unfinished - All writes in the pipeline's sessions that may still be applied.
-   */
-  detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void;
-  /** Returns a deleteRange call that has finished one step and needs another. */
-  continueDeletion(call: WriteCall): void;
-}
-
-export class WritePipeline implements BatchOwner {
+export class WritePipeline extends Pipeline {
   /** The shard's key range and group, as the router knew them when it routed calls to this pipeline. */
   shard: Shard;
-  readonly #stallDetector = new StallDetector();
-  /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
-  isDetached = false;
-  readonly #channel: Channel;
+  /** True if the pipeline waits for a transaction lock. Later writes to its keys wait; others use a new pipeline. */
+  isDetached: boolean;
   readonly #pending: PendingCalls;
-  readonly #turn: Turn;
+  readonly #shardMap: ClientShardMap;
+  readonly #dependencies: DependencyQueue;
   readonly #secretRandom: Random | undefined;
   readonly #timeoutMs: number;
-  readonly #owner: WritePipelineOwner;
   readonly #queue: WriteQueue;
-  readonly #backoff: Backoff;
-  /** Congestion control: adapts the limit on this group's bytes in flight to the response times. */
+  /** Limits the bytes of all copies in flight, even those of a batch that has left its session. */
   readonly #sendWindow = new SendWindow();
-  /**
-   * This group's share of the in-flight limit. It counts every copy in flight, even of a batch that has left its
-   * session.
-   */
-  readonly #groupInflight: GroupInflight;
   readonly #sessions = new WriteSessions();
   #isRegistering = false;
   /**
@@ -116,28 +90,35 @@ export class WritePipeline implements BatchOwner {
    * sent.
    */
   #mayOvertake = false;
-  #lastError: EraftError | undefined;
 
-  constructor(owner: WritePipelineOwner, shard: Shard, options: WritePipelineOptions) {
-    this.shard = shard;
-    this.#channel = options.channel;
+  constructor(shard: Shard, lane: Lane, options: WritePipelineOptions) {
+    super(shard.group, lane, options.channel, options.turn, options.inflight, options.backoff);
+    // A coordinator stays valid after a split, so the check of `Shard.neighbor` is disabled for it.
+    this.shard = lane === LANE.crossShard || lane === LANE.blocked ? { ...shard, neighbor: 0 } : shard;
+    this.isDetached = lane === LANE.detached;
+    this.acceptsCalls = !this.isDetached;
     this.#pending = options.pending;
-    this.#turn = options.turn;
+    this.#shardMap = options.shardMap;
+    this.#dependencies = options.dependencies;
     this.#secretRandom = options.secretRandom;
     this.#timeoutMs = options.timeoutMs;
-    this.#owner = owner;
     this.#queue = new WriteQueue(options.channel, options.backlog, () => this.lastError);
-    this.#backoff = new Backoff(options.clock, options.random, { initialMs: 10, maxMs: 1_000 });
-    this.#groupInflight = new GroupInflight(options.inflight);
   }
 
-  get group(): number {
-    return this.shard.group;
-  }
-
-  /** True if no caller is waiting for a write in this pipeline. */
-  get hasNoWaitingCallers(): boolean {
-    return this.#queue.isEmpty && !this.#sessions.isAwaited;
+  /**
+   * Returns true if the pipeline has drained after a split. It then adopts its group's smaller range, or accepts no
+   * more calls if another group now has the start of the range.
+   */
+  tryFinishSplit(): boolean {
+    const hasNoWaitingCallers = this.#queue.isEmpty && !this.#sessions.isAwaited;
+    // A detached pipeline needs no barrier, because its writes are tracked by key.
+    const isDrained = hasNoWaitingCallers || this.isDetached;
+    // A stale shard is known to have split, but the new map has not arrived yet.
+    if (!isDrained || this.#shardMap.isStale(this.shard)) return false;
+    const shard = this.#shardMap.shardForKey(this.shard.first);
+    if (shard.group === this.group) this.shard = shard;
+    else if (this.lane === LANE.plain) this.acceptsCalls = false;
+    return true;
   }
 
   /**
@@ -145,26 +126,14 @@ export class WritePipeline implements BatchOwner {
    * or Infinity if there are none.
    */
   get earliestUnfinishedOrder(): number {
-    return earliestUnfinishedOrder([...this.#sessions.batches.map(({ contents }) => contents), ...this.#queue.batches]);
+    let earliest = Number.POSITIVE_INFINITY;
+    for (const { calls } of [...this.#sessions.batches.map(({ contents }) => contents), ...this.#queue.batches])
+      for (const { mayStillApply, order } of calls) if (mayStillApply && order < earliest) earliest = order;
+    return earliest;
   }
 
-  /** True if nothing is queued or in flight, including batches in doubt whose callers have stopped waiting. */
   get isIdle(): boolean {
     return this.#queue.isEmpty && !this.#isRegistering && this.#sessions.isEmpty;
-  }
-
-  /** The most recent error that prevented sending. */
-  get lastError(): EraftError | undefined {
-    return this.#channel.causeOfDelay(this.#lastError) ?? this.#lastError;
-  }
-
-  get isStalled(): boolean {
-    return this.#stallDetector.isStalled(this.#turn.now());
-  }
-
-  /** Throws ERAFT_OVERLOADED if the shard has stopped responding and the client's queue is half full. */
-  admit(isQueueHalfFull: boolean): void {
-    this.#stallDetector.admit(this, this.#turn.now(), isQueueHalfFull);
   }
 
   /** Adds a write to the queue. If this throws, the write was not added. */
@@ -172,18 +141,14 @@ export class WritePipeline implements BatchOwner {
     this.#queue.enqueue(call, commands);
   }
 
-  /**
-   * Resends unanswered batches, then sends new ones as far as the limits allow. Called at the end of an event-loop turn
-   * and after a backoff.
-   */
   flush(): void {
-    if (!this.#channel.isUp || this.#backoff.isWaiting) return;
+    if (this.isPaused) return;
     for (const session of this.#sessions.retired) this.#resend(session);
     if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
     const mustWaitForRetired = this.#sessions.hasRetiredWaiters;
     if (mustWaitForRetired) this.#mayOvertake = true;
     else if (this.#mayOvertake) this.#rerouteQueued();
-    while (!this.#queue.isEmpty && this.#hasCapacity() && this.#channel.isUp && !this.#backoff.isWaiting) {
+    while (!this.#queue.isEmpty && this.hasCapacity(this.#sendWindow) && !this.isPaused) {
       if (this.#sessions.current === undefined) {
         this.#register();
         return;
@@ -209,11 +174,7 @@ export class WritePipeline implements BatchOwner {
    */
   #rerouteQueued(): void {
     this.#mayOvertake = false;
-    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.onBlocked(this.#queue.drain());
-  }
-
-  #hasCapacity(): boolean {
-    return this.#sendWindow.canSend(this.#groupInflight.bytes) && this.#groupInflight.hasCapacity;
+    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#returnBlocked(this.#queue.drain());
   }
 
   #sendNew(session: WriteSession, contents: QueuedBatch, frame: Buffer): void {
@@ -227,7 +188,7 @@ export class WritePipeline implements BatchOwner {
   #resend(session: WriteSession): void {
     if (session.batches.every(({ isInFlight }) => isInFlight)) return;
     for (const batch of session.batchesToResend()) {
-      if (!this.#hasCapacity() || !this.#channel.isUp) return;
+      if (!this.hasCapacity(this.#sendWindow) || !this.channel.isUp) return;
       this.#send(batch);
     }
   }
@@ -235,16 +196,14 @@ export class WritePipeline implements BatchOwner {
   #send(batch: SessionBatch): void {
     batch.isInFlight = true;
     batch.followsGap = false;
-    batch.sentAt = this.#turn.now();
-    this.#groupInflight.acquire(batch.frame.length);
-    const { deadline } = batch;
+    batch.sentAt = this.turn.now();
+    this.countInflight(1, batch.frame.length);
+    const deadline = latestDeadline(batch.contents.calls);
     // The deadline is 0 if no caller is waiting any more.
-    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - this.#turn.now();
-    // `neighbor` is the group of the next shard in key order. A split changes it, so a node can reject a request that
-    // was routed with a stale shard map. A batch in doubt (`maybeProposed`) sends 0 to disable that check, because only
-    // the log can decide its outcome.
+    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - this.turn.now();
+    // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
-    this.#channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
+    this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
   // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
@@ -264,9 +223,9 @@ export class WritePipeline implements BatchOwner {
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     batch.isInFlight = false;
-    this.#releaseInflight(batch);
-    this.#turn.scheduleEnd();
-    this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.#turn.now());
+    this.countInflight(-1, batch.frame.length);
+    this.turn.scheduleEnd();
+    this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
     if (batch.hasLeftSession) return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
     else if (result.status === BATCH_STATUS.wrongShard) this.#onStaleRoute(batch);
@@ -276,28 +235,31 @@ export class WritePipeline implements BatchOwner {
   }
 
   #onApplied(batch: SessionBatch, result: ResultReader): void {
-    this.#stallDetector.recordProgress();
+    this.recordProgress();
     this.#sessions.removeBatch(batch);
     if (result.status === BATCH_STATUS.resultsDiscarded)
       settleWithoutStoredResults(batch.contents.calls, result, this.#pending);
-    else for (const call of settleApplied(batch.contents.calls, result, this.#pending)) this.#resubmit(batch, call);
+    else this.#resubmit(batch, settleApplied(batch.contents.calls, result, this.#pending));
     this.#onProgress();
   }
 
   #onProgress(): void {
-    this.#lastError = undefined;
-    this.#backoff.reset();
-    this.#turn.scheduleEnd();
+    this.lastError = undefined;
+    this.resetBackoff();
+    this.turn.scheduleEnd();
   }
 
   /**
-   * Continues a call that its applied batch did not finish. A deleteRange, whose progress is kept in
+   * Continues the calls that their applied batch did not finish. A deleteRange, whose progress is kept in
    * `decoder.deletion`, goes on with its next step. Any other such call is a transaction whose conditions failed, and
    * whose result did not fit into the response. It changed nothing, so it is safe to repeat.
    */
-  #resubmit(batch: SessionBatch, call: WriteCall): void {
-    if (call.decoder.deletion === undefined) this.#queue.requeue(batch.contents.extractCall(call));
-    else this.#owner.continueDeletion(call);
+  #resubmit(batch: SessionBatch, calls: readonly WriteCall[]): void {
+    if (calls.length === 0) return;
+    for (const write of unbatchWrites(batch.frame, calls)) {
+      if (write.call.decoder.deletion === undefined) this.#queue.requeueAlone(write, batch.contents);
+      else this.#dependencies.continueDeletion(write.call, this.turn.now());
+    }
   }
 
   /**
@@ -307,7 +269,22 @@ export class WritePipeline implements BatchOwner {
    * response.
    */
   #onStaleRoute(batch: SessionBatch): void {
-    this.#owner.onStaleRoute(this, batch.shard, this.#takeWritesFrom(batch));
+    this.#returnMisrouted(batch.shard, this.#takeWritesFrom(batch));
+  }
+
+  /** Gives up writes because `shard` has split. None of them was or will be applied in this group. */
+  #returnMisrouted(shard: Shard, writes: readonly UnbatchedWrite[]): void {
+    this.#dependencies.addSplitBarrier(this);
+    this.#dependencies.addReturned(writes);
+    this.#shardMap.markStale(shard);
+    this.turn.scheduleEnd();
+  }
+
+  /** Gives up writes that must wait for a transaction lock or for earlier writes. None was or will be applied. */
+  #returnBlocked(writes: readonly UnbatchedWrite[]): void {
+    this.#dependencies.addReturned(writes);
+    this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
+    this.turn.scheduleEnd();
   }
 
   /** Removes and returns the writes of `batch`, of the later batches of its session, and of the queue. */
@@ -317,7 +294,7 @@ export class WritePipeline implements BatchOwner {
   }
 
   onBatchRejected(batch: SessionBatch, error: EraftError): void {
-    this.#releaseInflight(batch);
+    this.countInflight(-1, batch.frame.length);
     if (batch.hasLeftSession) return;
     if (error.code === 'ERAFT_SEQUENCE_GAP') {
       this.#onSequenceGap(batch);
@@ -327,9 +304,9 @@ export class WritePipeline implements BatchOwner {
       this.#onStaleRoute(batch);
       return;
     }
-    this.#lastError = error;
+    this.lastError = error;
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
-      this.#sendWindow.onCongestion(batch.sentAt, this.#turn.now());
+      this.#sendWindow.onCongestion(batch.sentAt, this.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
     const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
@@ -338,13 +315,13 @@ export class WritePipeline implements BatchOwner {
       this.#onSessionUnknown(batch);
     else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
     else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
-    else this.#retryLater(error);
+    else this.retryLater(error);
     // If no caller waits for a blocked batch, take it out of its session. Requeuing drops its calls, which are all
     // settled. Otherwise it could delay later batches for as long as a shard is unavailable.
     const isStuck = error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE';
-    if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !batch.isAwaited) {
+    if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !isAwaited(batch.contents.calls)) {
       this.#requeueFrom(batch);
-      this.#turn.scheduleEnd();
+      this.turn.scheduleEnd();
     }
   }
 
@@ -359,28 +336,34 @@ export class WritePipeline implements BatchOwner {
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch.contents.calls, result)) this.#onBlocked(batch);
-    } else if (!this.isDetached) this.#owner.detach(this, this.#sessions.batches.flatMap(writesInBatch));
+    } else if (!this.isDetached) this.#detach();
   }
 
-  /** Removes and returns the writes that have not been sent yet. */
-  drainQueue(): UnbatchedWrite[] {
-    return this.#queue.drain();
+  #detach(): void {
+    if (this.#shardMap.onlyShard !== undefined) {
+      this.#shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
+      return;
+    }
+    this.isDetached = true;
+    this.acceptsCalls = false;
+    // The writes of the other lanes are tracked already.
+    for (const { frame, contents } of this.lane === LANE.plain ? this.#sessions.batches : [])
+      for (const { call, commands } of unbatchWrites(frame, contents.calls))
+        this.#dependencies.track(locateWrite(this.#shardMap, call, commands), this);
+    this.#returnBlocked(this.#queue.drain());
   }
 
   /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
   #onBlocked(batch: SessionBatch, blockingGroup?: number): void {
     this.#retire(batch.session);
-    this.#retryLater(/* reason */ undefined);
-    this.#owner.onBlocked(batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : [], blockingGroup);
+    this.retryLater();
+    if (blockingGroup !== undefined) this.#shardMap.isolate(blockingGroup, this.turn.now());
+    this.#returnBlocked(batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 
   onBatchLost(batch: SessionBatch): void {
-    this.#releaseInflight(batch);
+    this.countInflight(-1, batch.frame.length);
     if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
-  }
-
-  #releaseInflight(batch: SessionBatch): void {
-    this.#groupInflight.release(batch.frame.length);
   }
 
   /**
@@ -390,16 +373,16 @@ export class WritePipeline implements BatchOwner {
   #onSequenceGap(batch: SessionBatch): void {
     batch.followsGap = true;
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
-    else if (this.isDetached && batch.certainlyNotProposed) this.#owner.onBlocked(this.#takeWritesFrom(batch));
-    else if (batch.session.batches[0] === batch) this.#retryLater(/* reason */ undefined);
-    else this.#turn.scheduleEnd();
+    else if (this.isDetached && batch.certainlyNotProposed) this.#returnBlocked(this.#takeWritesFrom(batch));
+    else if (batch.session.batches[0] === batch) this.retryLater();
+    else this.turn.scheduleEnd();
   }
 
   /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
   #rejectBatch(batch: SessionBatch, error: EraftError): void {
     for (const call of batch.contents.calls) this.#pending.reject(call, error);
     this.#requeueFrom(batch);
-    this.#turn.scheduleEnd();
+    this.turn.scheduleEnd();
   }
 
   /**
@@ -422,7 +405,7 @@ export class WritePipeline implements BatchOwner {
       this.#sessions.removeBatch(other);
       for (const call of other.contents.calls) this.#pending.reject(call, expiredError);
     }
-    this.#turn.scheduleEnd();
+    this.turn.scheduleEnd();
   }
 
   /**
@@ -447,18 +430,13 @@ export class WritePipeline implements BatchOwner {
     return batch.contents.withdraw(call);
   }
 
-  #retryLater(reason: EraftError | undefined): void {
-    if (reason !== undefined && isNodeFailure(reason)) this.#channel.fail(reason);
-    this.#backoff.wait(() => this.flush());
-  }
-
   // Session registration.
 
   #register(): void {
     if (this.#isRegistering) return;
     this.#isRegistering = true;
     // The registration counts as one frame in flight, with no bytes.
-    this.#groupInflight.acquire(0);
+    this.countInflight(1, 0);
     const { shard } = this;
     // Every batch of the session carries this secret, so that no other client can use the session.
     const secret = generateSessionSecret(this.#secretRandom);
@@ -483,18 +461,9 @@ export class WritePipeline implements BatchOwner {
     // allow a minimum, or a nearly expired write would register a session and abandon it at once.
     const requestTimeoutMs = Math.min(
       this.#timeoutMs,
-      Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#pending.earliestDeadline - this.#turn.now()),
+      Math.max(REGISTRATION_TIMEOUT_MS_MIN, this.#pending.earliestDeadline - this.turn.now()),
     );
-    // `neighbor` is the next shard in key order, as the client knows it. If the node knows a different one, the shard
-    // has split, and the node rejects the request.
-    this.#channel.send(
-      encodeRegisterFrame(secret),
-      FRAME.write,
-      shard.group,
-      requestTimeoutMs,
-      handler,
-      shard.neighbor,
-    );
+    this.channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbor);
   }
 
   /**
@@ -502,26 +471,15 @@ export class WritePipeline implements BatchOwner {
    */
   #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
     this.#isRegistering = false;
-    this.#groupInflight.release(0);
-    if (result === 'wrong-shard') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
+    this.countInflight(-1, 0);
+    if (result === 'wrong-shard') this.#returnMisrouted(shard, this.#queue.drain());
     else if (result instanceof WriteSession) {
       this.#sessions.current = result;
       this.#onProgress();
     } else if (result !== 'lost') {
-      this.#lastError = result;
-      this.#retryLater(result);
+      this.lastError = result;
+      this.retryLater(result);
     }
-  }
-
-  // Transport events.
-
-  /** Cancels the retry delay after a reconnect. */
-  onUp(): void {
-    this.#backoff.reset();
-  }
-
-  onEnded(): void {
-    this.#backoff.cancel();
   }
 }
 
@@ -532,4 +490,194 @@ export class WritePipeline implements BatchOwner {
 function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftError {
   const message = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
   return new EraftError('ERAFT_UNAVAILABLE', message, { cause });
+}
+
+/**
+ * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
+ * still reach the log.
+ */
+class SessionBatch implements ResponseHandler, WriteLocation {
+  readonly responseKind = FRAME.writeReply;
+  readonly #pipeline: WritePipeline;
+  readonly session: WriteSession;
+  readonly sequence: number;
+  readonly contents: QueuedBatch;
+  readonly frame: Buffer;
+  /** The shard's key range and group, as the client knew them when it routed the batch's calls. */
+  readonly shard: Shard;
+  /** True if a copy was sent on the current connection and has no response yet. */
+  isInFlight = false;
+  /** The time at which the last copy was sent. */
+  sentAt = 0;
+  /** True if a copy was lost or failed with an unknown outcome, so that it may be in the Raft log now or later. */
+  maybeProposed = false;
+  /** True if the last copy was rejected because it arrived before an earlier batch of the session. */
+  followsGap = false;
+  /** True once the batch is removed from its session. Later responses to its copies are ignored. */
+  hasLeftSession = false;
+
+  constructor(pipeline: WritePipeline, session: WriteSession, contents: QueuedBatch, frame: Buffer, shard: Shard) {
+    this.#pipeline = pipeline;
+    this.session = session;
+    this.sequence = session.nextSequence;
+    this.contents = contents;
+    this.frame = frame;
+    this.shard = shard;
+    for (const call of contents.calls) call.location = this;
+  }
+
+  /**
+   * True if every copy so far was rejected as `not-applied`, so that the batch cannot reach the log unless it is sent
+   * again.
+   */
+  get certainlyNotProposed(): boolean {
+    return !this.isInFlight && !this.maybeProposed;
+  }
+
+  /**
+   * True if the batch may still be applied. This holds for as long as it is in its session, even if it is
+   * `certainlyNotProposed`, because it will then be sent again.
+   */
+  get isInDoubt(): boolean {
+    return !this.hasLeftSession;
+  }
+
+  get lastError(): EraftError | undefined {
+    return this.#pipeline.lastError;
+  }
+
+  withdraw(call: WriteCall): Outcome {
+    return this.#pipeline.withdrawFromBatch(this, call);
+  }
+
+  onResponse(body: Uint8Array): void {
+    this.#pipeline.onBatchResponse(this, body);
+  }
+
+  onRejected(error: EraftError): void {
+    this.isInFlight = false;
+    this.#pipeline.onBatchRejected(this, error);
+  }
+
+  onLost(): void {
+    this.isInFlight = false;
+    this.maybeProposed = true;
+    this.#pipeline.onBatchLost(this);
+  }
+}
+
+/** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
+class WriteSession implements SessionCredentials {
+  /**
+   * The session id. It is the revision (the shard's sequence number for commands) of the command that registered the
+   * session.
+   */
+  readonly id: number;
+  /** Sent with every batch, so that no other client can use the session. */
+  readonly secret: Uint8Array;
+  nextSequence = 1;
+  /** The batches without a result, in sequence order. */
+  readonly batches: SessionBatch[] = [];
+  /**
+   * True if the cluster has reported the session as unknown. Batches that are not yet in the log can no longer be
+   * applied.
+   */
+  isExpired = false;
+
+  constructor(id: number, secret: Uint8Array) {
+    this.id = id;
+    this.secret = secret;
+  }
+
+  /**
+   * The sequence number up to which all results have been received. The cluster may discard its stored results up to
+   * here.
+   */
+  get acknowledged(): number {
+    return (this.batches[0]?.sequence ?? this.nextSequence) - 1;
+  }
+
+  /** The number of sequence numbers from the oldest unacknowledged batch through the next new batch. */
+  get sequenceSpan(): number {
+    return this.nextSequence - this.acknowledged;
+  }
+
+  /** True if any of the session's calls is still pending. */
+  get isAwaited(): boolean {
+    return this.batches.some(({ contents }) => isAwaited(contents.calls));
+  }
+
+  /**
+   * Yields, in order, the batches that have no result and are not in flight. The caller must send each batch before
+   * advancing the iterator.
+   */
+  *batchesToResend(): Iterable<SessionBatch> {
+    let isEarlierInFlight = false;
+    let hasResent = false;
+    for (const batch of [...this.batches]) {
+      if (batch.hasLeftSession) continue;
+      if (batch.isInFlight) {
+        isEarlierInFlight = true;
+        continue;
+      }
+      // A `followsGap` batch was rejected for overtaking an earlier one. Resending it while an earlier batch is in
+      // flight could repeat that, so skip it, unless this loop has just resent an earlier batch for it to follow.
+      if (batch.followsGap && isEarlierInFlight && !hasResent) continue;
+      hasResent = true;
+      yield batch;
+    }
+  }
+
+  remove(batch: SessionBatch): void {
+    const index = this.batches.indexOf(batch);
+    if (index >= 0) this.batches.splice(index, 1);
+  }
+
+  /** Removes and returns `from` and all later batches. */
+  removeFrom(from: SessionBatch): SessionBatch[] {
+    const index = this.batches.indexOf(from);
+    const removed = index < 0 ? [] : this.batches.splice(index);
+    for (const batch of removed) batch.hasLeftSession = true;
+    return removed;
+  }
+}
+
+/** The current and the retired sessions of one pipeline. */
+class WriteSessions {
+  /** The session that receives new batches. */
+  current: WriteSession | undefined;
+  /** Sessions that receive no new batches, but still have batches without a result. */
+  retired: WriteSession[] = [];
+
+  get batches(): SessionBatch[] {
+    return [...this.retired, this.current].flatMap((session) => session?.batches ?? []);
+  }
+
+  get isEmpty(): boolean {
+    return this.retired.length === 0 && (this.current?.batches.length ?? 0) === 0;
+  }
+
+  get isAwaited(): boolean {
+    return this.current?.isAwaited === true || this.hasRetiredWaiters;
+  }
+
+  /** True if a caller is still waiting for a batch of a retired session. */
+  get hasRetiredWaiters(): boolean {
+    return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
+  }
+
+  /** Stops giving new batches to a session, and forgets it if it has no batches left. May be called repeatedly. */
+  retire(session: WriteSession): void {
+    if (this.current === session) {
+      this.current = undefined;
+      this.retired.push(session);
+    }
+    if (session.batches.length === 0) this.retired = this.retired.filter((other) => other !== session);
+  }
+
+  removeBatch(batch: SessionBatch): void {
+    batch.session.remove(batch);
+    batch.hasLeftSession = true;
+    if (batch.session !== this.current) this.retire(batch.session);
+  }
 }

@@ -4,8 +4,8 @@
 // Ordering needs two queues. On the *fast path*, a write goes straight into the *plain* pipeline of its shard. A write
 // that could overtake an earlier one first waits in the *dependency queue* (dependency-queue.ts).
 //
-// The other pipelines provide isolation, not order. A session applies its batches without gaps, so a write that waits
-// on a node delays everything behind it in its pipeline. The fields of `WriteRouter` say what each of them keeps apart.
+// Calls go one way: the router fills pipelines, a pipeline returns the writes that it cannot apply to the dependency
+// queue, and the router takes them from there. `LANE` (../pipeline.ts) explains why a shard has several pipelines.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
@@ -25,25 +25,21 @@
 //          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
 //          received a response.
 // Tested:  test/scenarios/shards/transaction-order.test.ts
-import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
-import type { PendingCalls } from '../call.js';
-import type { Channel, ChannelListener } from '../channel.js';
-import type { InflightLimiter } from '../flow-control.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import type { PendingCalls, Turn } from '../call.js';
 import type { Command } from '../options.js';
-import { PipelinePool } from '../pipeline-pool.js';
+import { LANE, type Lane, type PipelinePool } from '../pipeline.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
-import type { Turn } from '../turn.js';
-import type { UnbatchedWrite, WriteBacklog } from './batch-queue.js';
+import type { WriteBacklog } from './batch-queue.js';
 import type { WriteCall } from './call.js';
-import { DependencyQueue, type LocatedWrite, locateWrite } from './dependency-queue.js';
-import type { WritePipeline, WritePipelineOwner } from './pipeline.js';
-
-/**
- * If a coordinator cannot lock the keys of a shard, that shard is *isolated* for this long: it becomes the coordinator
- * of all cross-shard writes that involve it. If the shard is slow or unavailable, those writes then delay only each
- * other, and not the other writes of a healthy coordinator.
- */
-const ISOLATION_MS = 10_000;
+import {
+  type DependencyQueue,
+  type LocatedWrite,
+  locateWrite,
+  type Route,
+  withCrossShardFlag,
+} from './dependency-queue.js';
+import type { WritePipeline } from './pipeline.js';
 
 const { put, append, increment, transact, touch, redis } = COMMAND;
 /** The kinds of commands that a coordinator can execute on keys of other shards. */
@@ -57,92 +53,67 @@ const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([
   redis,
 ]);
 
-interface WriteRouterOptions {
-  readonly channel: Channel;
-  readonly pending: PendingCalls;
-  readonly turn: Turn;
-  readonly shardMap: ClientShardMap;
-  readonly backlog: WriteBacklog;
-  readonly inflight: InflightLimiter;
-  createPipeline(owner: WritePipelineOwner, shard: Shard): WritePipeline;
-}
-
-export class WriteRouter implements ChannelListener, WritePipelineOwner {
+export class WriteRouter {
+  readonly #pipelines: PipelinePool<WritePipeline>;
+  readonly #dependencies: DependencyQueue;
+  readonly #backlog: WriteBacklog;
+  readonly #shardMap: ClientShardMap;
   readonly #pending: PendingCalls;
   readonly #turn: Turn;
-  readonly #shardMap: ClientShardMap;
-  readonly #backlog: WriteBacklog;
-  readonly #canSend: () => boolean;
-  readonly #dependencies: DependencyQueue;
-  /** Carry the single-shard writes. Each shard needs its own, because a session belongs to one Raft group. */
-  readonly #plainPipelines: PipelinePool<WritePipeline>;
-  /**
-   * Carry each cross-shard write to one of its shards, the *coordinator*, which runs a two-phase commit. In the plain
-   * pipeline, these writes would make the coordinator's own keys depend on the availability of other shards.
-   */
-  readonly #crossShardPipelines: PipelinePool<WritePipeline>;
-  /**
-   * Carry the writes that ran into a long-held transaction lock. They cannot wait in the dependency queue, because only
-   * the node knows when the lock ends, and in the other pipelines they would delay writes to unlocked keys.
-   */
-  readonly #blockedPipelines: PipelinePool<WritePipeline>;
-  /**
-   * For each group, the lowest `WriteCall.order` that is unfinished in its plain pipeline. A cache, cleared at each
-   * flush.
-   */
+  /** Caches the `earliestUnfinishedOrder` of each group's plain pipeline until the next flush. */
   readonly #earliestPlainOrder = new Map<number, number>();
-  /** For each isolated group, the time at which its isolation ends. See `ISOLATION_MS`. */
-  readonly #isolatedUntil = new Map<number, number>();
   /** The `WriteCall.order` of the latest write. Writes are numbered in call order. */
   #lastOrder = 0;
 
-  constructor({ channel, pending, turn, shardMap, backlog, inflight, createPipeline }: WriteRouterOptions) {
+  constructor(
+    pipelines: PipelinePool<WritePipeline>,
+    dependencies: DependencyQueue,
+    backlog: WriteBacklog,
+    shardMap: ClientShardMap,
+    pending: PendingCalls,
+    turn: Turn,
+  ) {
+    this.#pipelines = pipelines;
+    this.#dependencies = dependencies;
+    this.#backlog = backlog;
+    this.#shardMap = shardMap;
     this.#pending = pending;
     this.#turn = turn;
-    this.#shardMap = shardMap;
-    this.#backlog = backlog;
-    this.#canSend = () => channel.isUp && !inflight.isFull;
-    this.#dependencies = new DependencyQueue(channel, backlog);
-    this.#plainPipelines = new PipelinePool((shard) => createPipeline(this, shard));
-    // A request normally names its shard's `neighbor`, the group id of the next shard in key order, so that nodes can
-    // reject it if the shard has split. A coordinator stays valid after a split, so the check is disabled by passing 0.
-    const createForCoordinator = (shard: Shard): WritePipeline => createPipeline(this, { ...shard, neighbor: 0 });
-    this.#crossShardPipelines = new PipelinePool(createForCoordinator);
-    this.#blockedPipelines = new PipelinePool(createForCoordinator);
     shardMap.onChange(() => this.#onShardMapChanged());
   }
 
   /** Accepts a write, and starts its steps in order. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
-    // 1. Admit the write, and give it its place in the call order.
+    // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
     this.#backlog.assertNotFull();
+    if (this.#dependencies.isOutdated) this.#dependencies.release(this.#tryRouteWaiting);
     call.order = ++this.#lastOrder;
     // 2. Encode it into the open batch of a pipeline, or leave it in the dependency queue until `flush` can do so.
-    const { onlyShard } = this.#shardMap;
-    const isIndependent = this.#dependencies.isClear && call.decoder.deletion === undefined;
-    if (isIndependent && onlyShard !== undefined) this.#plainPipelines.getOrCreate(onlyShard).enqueue(call, commands);
-    else if (isIndependent && commands.length === 1) {
-      const pipeline = this.#plainPipelines.getOrCreate(this.#shardMap.shardForKey(commands[0]?.key ?? ''));
-      pipeline.admit(this.#backlog.isHalfFull);
-      this.#enqueuePlain(pipeline, call, commands);
-    } else if (!this.#route(this.#locate(call, commands), onlyShard === undefined && this.#backlog.isHalfFull)) {
+    const isQueueHalfFull = this.#shardMap.onlyShard === undefined && this.#backlog.isHalfFull;
+    const shard = this.#fastPathShard(call, commands);
+    if (shard !== undefined) this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
+    else if (!this.#tryRoute(this.#locate(call, commands), isQueueHalfFull)) {
       this.#dependencies.add(call, commands);
       this.#shardMap.refreshIfStale();
     }
     // 3. Enforce its timeout and abort signal.
     this.#pending.add(call, signal);
     // 4. Have `flush` send the batch at the end of the turn. `WritePipeline.onBatchResponse` then settles the call,
-    //    resends the batch, or hands the write back for step 2.
+    //    resends the batch, or returns the write to the dependency queue.
     this.#turn.scheduleEnd();
   }
 
   /** Sends the queued writes. Called at the end of an event-loop turn. */
   flush(): void {
     if (this.#earliestPlainOrder.size > 0) this.#earliestPlainOrder.clear();
-    this.#releaseWaiting();
-    this.#crossShardPipelines.flush(this.#canSend);
-    this.#blockedPipelines.flush(this.#canSend);
-    this.#plainPipelines.flush(this.#canSend);
+    this.#dependencies.release(this.#tryRouteWaiting);
+    this.#pipelines.flush();
+  }
+
+  /** Returns the shard of a write that can depend only on writes in that shard's plain pipeline. */
+  #fastPathShard(call: WriteCall, commands: readonly Command[]): Shard | undefined {
+    if (!this.#dependencies.isClear || call.decoder.deletion !== undefined) return undefined;
+    return commands.length === 1 ? this.#shardMap.shardForKey(commands[0]?.key ?? '') : this.#shardMap.onlyShard;
   }
 
   /** Finds the shards of a write. A deleteRange runs one step at a time, so this starts its next step. */
@@ -157,69 +128,50 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   /**
    * Adds a write to the right pipeline. Returns false if it has to wait.
    *
-   * @param isQueueHalfFull - If true, a write for a shard that has stopped responding is rejected, which keeps the
-   *   other half of the queue for other shards.
-   * @throws EraftError if the write is rejected.
+   * @throws EraftError if the write is too large, or if `Pipeline.admit` rejects it.
    */
-  #route(write: LocatedWrite, isQueueHalfFull: boolean): boolean {
-    const { call, commands, shards, coordinator } = write;
-    if (shards.length === 1) this.#plainPipelines.getOrCreate(coordinator).admit(isQueueHalfFull);
-    if (this.#dependencies.holdBack(write)) return false;
-    const route = this.#chooseRoute(write);
-    if (route === 'plain') {
-      this.#enqueuePlain(this.#plainPipelines.getOrCreate(coordinator), call, commands);
+  #tryRoute(write: LocatedWrite, isQueueHalfFull: boolean): boolean {
+    const { call, commands, shards } = write;
+    const obstacle = this.#dependencies.findObstacle(write);
+    const route = obstacle === undefined ? this.#chooseRoute(write) : undefined;
+    if (route?.lane === LANE.plain) {
+      this.#enqueuePlain(route.shard, call, commands, isQueueHalfFull);
       this.#dependencies.trackPlain(call);
-    } else if (route === 'wait' || shards.some((shard) => this.#hasEarlierPlainWrite(shard, call.order))) {
-      this.#dependencies.holdForResponses(write);
-      return false;
-    } else if (route === 'detached') {
-      const pipeline = this.#plainPipelines.createExtra(coordinator);
-      pipeline.isDetached = true;
-      pipeline.enqueue(call, commands);
-      this.#dependencies.track(write, pipeline);
-    } else {
-      route.admit(isQueueHalfFull);
-      route.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.crossShard));
-      this.#dependencies.track(write, route);
+      return true;
     }
+    if (route === undefined || shards.some((shard) => this.#hasEarlierPlainWrite(shard, call.order))) {
+      // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards.
+      for (const { group } of shards) this.#pipelines.find(group, LANE.plain)?.admit(isQueueHalfFull);
+      this.#dependencies.recordWaiting(write, obstacle ?? 'responses');
+      return false;
+    }
+    const pipeline = this.#pipelines.getOrCreate(route.shard, route.lane);
+    pipeline.admit(isQueueHalfFull);
+    pipeline.enqueue(call, withCrossShardFlag(commands, /* isCrossShard */ route.lane !== LANE.detached));
+    this.#dependencies.track(write, pipeline);
     return true;
   }
 
-  /**
-   * Chooses how to send a write without overtaking a write in another pipeline.
-   *
-   * @returns A cross-shard or blocked pipeline; 'plain'; 'wait' if earlier writes must finish first; or 'detached' for
-   *   a pipeline of its own, which a blocked write needs if it cannot run as a transaction, such as a deleteRange.
-   */
-  #chooseRoute(write: LocatedWrite): WritePipeline | 'plain' | 'detached' | 'wait' {
+  /** Chooses a route on which the write overtakes no tracked write. Returns undefined if those must finish first. */
+  #chooseRoute(write: LocatedWrite): Route | undefined {
     const { call, commands, shards, coordinator } = write;
     const kind = commands[0]?.kind ?? 0;
     // The key of a watch's start only selects the shard. If it waited, writes to the watch's other keys would overtake
     // it.
-    if (this.#shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked)) return 'plain';
-    const earlierPipeline = this.#dependencies.pipelineOfEarlierWrites(write);
-    if (earlierPipeline === 'wait') return earlierPipeline;
-    const now = this.#turn.now();
-    const isolatedShard =
-      this.#isolatedUntil.size === 0
-        ? undefined
-        : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
-    // `isBlocked`: an earlier attempt of this write ran into a long-held transaction lock.
-    if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
-      const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
-      return (earlierPipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
-    }
-    if (call.isBlocked) return earlierPipeline === undefined ? 'detached' : 'wait';
-    if (earlierPipeline === undefined)
-      return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
-    if (
-      // Do not queue in a pipeline whose coordinator has stopped responding, or if an isolated shard must coordinate
-      // this write instead.
-      earlierPipeline.isStalled ||
-      (isolatedShard !== undefined && isolatedShard.group !== earlierPipeline.group)
-    )
-      return 'wait';
-    return shards.length > 1 || this.#canFollowCrossShardWrite(write.hashes, kind) ? earlierPipeline : 'wait';
+    if (this.#shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
+      return { lane: LANE.plain, shard: coordinator };
+    const earlier = this.#dependencies.pipelineOfEarlierWrites(write);
+    if (earlier === 'wait') return undefined;
+    const isolatedShard = this.#shardMap.findIsolated(shards, this.#turn.now());
+    const shard = isolatedShard ?? coordinator;
+    const lane = preferredLane(write);
+    if (earlier === undefined) return { lane, shard };
+    // The write can only follow the earlier ones in their pipeline.
+    const isSameShard = earlier.shard.group === shard.group;
+    if (call.isBlocked) return earlier.lane === lane && isSameShard ? earlier : undefined;
+    // Do not queue behind a coordinator that has stopped responding, or if an isolated shard must coordinate instead.
+    if (earlier.isStalled || (isolatedShard !== undefined && !isSameShard)) return undefined;
+    return shards.length > 1 || this.#canFollowCrossShardWrite(write.hashes, kind) ? earlier : undefined;
   }
 
   /**
@@ -232,7 +184,9 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
     return CROSS_SHARD_KINDS.has(kind) && kind !== append && this.#dependencies.hasCrossShardWriteTo(hashes);
   }
 
-  #enqueuePlain(pipeline: WritePipeline, call: WriteCall, commands: readonly Command[]): void {
+  #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): void {
+    const pipeline = this.#pipelines.getOrCreate(shard);
+    if (this.#shardMap.onlyShard === undefined) pipeline.admit(isQueueHalfFull);
     pipeline.enqueue(call, commands);
     // A rerouted write may be older than the cached minimum. If the group has no cached minimum, `?? 0` skips the
     // update.
@@ -244,124 +198,31 @@ export class WriteRouter implements ChannelListener, WritePipelineOwner {
   #hasEarlierPlainWrite(shard: Shard, order: number): boolean {
     const earliest =
       this.#earliestPlainOrder.get(shard.group) ??
-      this.#plainPipelines.find(shard.group)?.earliestUnfinishedOrder ??
+      this.#pipelines.find(shard.group, LANE.plain)?.earliestUnfinishedOrder ??
       Number.POSITIVE_INFINITY;
     this.#earliestPlainOrder.set(shard.group, earliest);
     return earliest < order;
   }
 
-  #releaseWaiting(): void {
-    this.#dependencies.release(this.#tryFinishSplit, this.#tryRouteWaiting);
-  }
-
   readonly #tryRouteWaiting = (call: WriteCall, commands: readonly Command[]): boolean => {
     try {
-      return this.#route(this.#locate(call, commands), /* isQueueHalfFull */ false);
+      return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);
     } catch (error) {
       this.#pending.reject(call, error);
       return true;
     }
   };
 
-  /**
-   * If a pipeline has drained after a split, gives it its group's smaller range, or removes it if another group now has
-   * the start of the range.
-   */
-  readonly #tryFinishSplit = (pipeline: WritePipeline): boolean => {
-    // A detached pipeline needs no barrier, because its writes are tracked by key.
-    const isDrained = pipeline.hasNoWaitingCallers || pipeline.isDetached;
-    // A stale shard is known to have split, but the new map has not arrived yet.
-    if (!isDrained || this.#shardMap.isStale(pipeline.shard)) return false;
-    const shard = this.#shardMap.shardForKey(pipeline.shard.first);
-    if (shard.group === pipeline.group) pipeline.shard = shard;
-    else this.#plainPipelines.remove(pipeline);
-    return true;
-  };
-
   #onShardMapChanged(): void {
-    for (const pipeline of this.#plainPipelines.registered())
-      if (!this.#shardMap.isCurrent(pipeline.shard)) this.#dependencies.addSplitBarrier(pipeline);
-    this.#dependencies.onShardMapChanged();
-    this.#releaseWaiting(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
+    for (const pipeline of this.#pipelines.all())
+      if (pipeline.lane === LANE.plain && pipeline.acceptsCalls && !this.#shardMap.isCurrent(pipeline.shard))
+        this.#dependencies.addSplitBarrier(pipeline);
+    this.#dependencies.markOutdated();
     this.#turn.scheduleEnd();
-  }
-
-  // Writes that a pipeline hands back. See `WritePipelineOwner`.
-
-  onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void {
-    this.#dependencies.addSplitBarrier(from);
-    this.#takeBack(writes);
-    // A cross-shard write can have keys outside the barrier.
-    for (const { call, commands } of writes)
-      if (((commands[0]?.flags ?? 0) & COMMAND_FLAG.crossShard) !== 0)
-        this.#dependencies.holdForResponses(this.#locate(call, commands));
-    this.#shardMap.markStale(shard);
-    this.#turn.scheduleEnd();
-  }
-
-  onBlocked(writes: readonly UnbatchedWrite[], blockingGroup?: number): void {
-    if (blockingGroup !== undefined) this.#isolatedUntil.set(blockingGroup, this.#turn.now() + ISOLATION_MS);
-    this.#takeBack(writes);
-    this.#releaseWaiting(); // Reroute immediately, so that a new call cannot overtake the returned writes.
-    this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
-    this.#turn.scheduleEnd();
-  }
-
-  detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void {
-    if (this.#shardMap.onlyShard !== undefined) {
-      this.#shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
-      return;
-    }
-    pipeline.isDetached = true;
-    const pool = this.#pools.find((candidate) => candidate.find(pipeline.group) === pipeline) ?? this.#plainPipelines;
-    pool.remove(pipeline);
-    // The writes of the other pipelines are tracked already.
-    if (pool === this.#plainPipelines) {
-      this.#earliestPlainOrder.clear();
-      for (const { call, commands } of unfinished)
-        this.#dependencies.track(locateWrite(this.#shardMap, call, commands), pipeline);
-    }
-    this.onBlocked(pipeline.drainQueue());
-  }
-
-  continueDeletion(call: WriteCall): void {
-    const nextDeadline = call.decoder.deletion?.takeNextDeadline(this.#turn.now()) ?? call.deadline;
-    const stepMs = Math.max(0, nextDeadline - call.deadline);
-    // The step's duration counts neither against the deletion nor against the writes that wait for it. The timer of
-    // `pending` finds the later deadlines when it fires for the old ones.
-    call.deadline += stepMs;
-    this.#dependencies.extendDeadlinesAfter(call, stepMs);
-    call.isBlocked = false;
-    // `#locate` builds the command for the next step.
-    this.#takeBack([{ call, commands: [] }]);
-    this.#turn.scheduleEnd();
-  }
-
-  #takeBack(writes: readonly UnbatchedWrite[]): void {
-    this.#dependencies.addReturned(
-      writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) })),
-    );
-  }
-
-  get #pools(): PipelinePool<WritePipeline>[] {
-    return [this.#plainPipelines, this.#crossShardPipelines, this.#blockedPipelines];
-  }
-
-  /** Called when the channel to the cluster can send again. */
-  onUp(): void {
-    for (const pool of this.#pools) for (const pipeline of pool.all()) pipeline.onUp();
-    this.#turn.scheduleEnd();
-  }
-
-  /** Called when the channel to the cluster has ended. */
-  onEnded(): void {
-    for (const pool of this.#pools) for (const pipeline of pool.all()) pipeline.onEnded();
   }
 }
 
-/** Sets the cross-shard flag of the first command, or clears it if `flag` is 0. */
-function withCrossShardFlag<C extends Command>(commands: readonly C[], flag: number): C[] {
-  return commands.map((command, i) =>
-    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },
-  );
+function preferredLane({ call, commands, shards }: LocatedWrite): Lane {
+  if (call.isBlocked) return CROSS_SHARD_KINDS.has(commands[0]?.kind ?? 0) ? LANE.blocked : LANE.detached;
+  return shards.length > 1 ? LANE.crossShard : LANE.plain;
 }

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.js';
-import type { ClientLifecycle } from '../../client/lifecycle.js';
+import type { ClientLifecycle } from '../../client/call.js';
 import { resolveRange } from '../../client/range.js';
 import type { RawChange } from '../../client/watch/change-log.js';
 import type { ShardCursor } from '../../client/watch/cursor.js';

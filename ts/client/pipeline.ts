@@ -1,0 +1,306 @@
+// What the read and write pipelines have in common. A *pipeline* batches, sends and retries requests for one Raft
+// group. All pipelines share the client's queue and the connection, so their flow control keeps a group that does not
+// respond from using up either.
+import type { Backoff } from '../base/backoff.js';
+import { EraftError } from '../base/errors.js';
+import { KiB, MiB } from '../base/limits.js';
+import type { Turn } from './call.js';
+import { type Channel, type ChannelListener, isNodeFailure } from './channel.js';
+import type { Shard } from './shard-map.js';
+
+/**
+ * The maximum bytes in flight. It is checked before a frame (one batch of writes) is sent, so the last frame may
+ * overshoot it. It is well below a node's limit of 64 MiB per connection.
+ */
+export const INFLIGHT_BYTES_MAX = 16 * MiB;
+const INFLIGHT_BYTES_MIN = 64 * KiB;
+const INFLIGHT_BYTES_INITIAL = 2 * MiB;
+
+/** A response that takes longer than this indicates congestion. */
+const SLOW_MS = 500;
+
+/** A group that has completed no request for this long may have lost its quorum. */
+const STALL_MS = 500;
+
+/**
+ * The number of idle pipelines to keep. Each costs about 1 KB. Keeping one saves a round trip, because a new write
+ * pipeline must first open a session with its shard, which uses sessions to detect retried writes.
+ */
+const IDLE_PIPELINES_MAX = 1_024;
+
+/**
+ * The *lanes* of a shard, each of which has its own pipeline. They provide isolation, not order: a session applies its
+ * batches without gaps, so a write that waits on a node delays everything behind it in its pipeline.
+ */
+export const LANE = {
+  /** Reads and single-shard writes. */
+  plain: 0,
+  /** Cross-shard writes whose two-phase commit this shard *coordinates*. They need other shards to be available. */
+  crossShard: 1,
+  /** Writes that ran into a long-held transaction lock. They wait on the node, which alone knows when the lock ends. */
+  blocked: 2,
+  /** Blocked writes that cannot run as a transaction, such as a deleteRange. Each gets a new pipeline. */
+  detached: 3,
+} as const;
+export type Lane = (typeof LANE)[keyof typeof LANE];
+const LANE_COUNT = Object.keys(LANE).length;
+
+/**
+ * Counts the request frames (protocol messages) and their bytes that are in flight for all groups. Reads and writes
+ * each have one limiter.
+ */
+export class InflightLimiter {
+  frames = 0;
+  bytes = 0;
+  readonly #framesMax: () => number;
+  readonly #hasSeveralGroups: () => boolean;
+
+  /** @param hasSeveralGroups - Returns true if more than one group may be sending. */
+  constructor(framesMax: () => number, hasSeveralGroups: () => boolean) {
+    this.#framesMax = framesMax;
+    this.#hasSeveralGroups = hasSeveralGroups;
+  }
+
+  get isFull(): boolean {
+    return this.frames >= this.#framesMax() || this.bytes >= INFLIGHT_BYTES_MAX;
+  }
+
+  /**
+   * Returns true if a group with this many frames and bytes in flight may send another frame. With several groups, a
+   * group may send only while it uses less than is still free. It can therefore take only about half of the capacity
+   * that the other groups do not use, so a group that does not respond cannot block them.
+   */
+  canSend(groupFrames: number, groupBytes: number): boolean {
+    const framesLeft = this.#framesMax() - this.frames;
+    const bytesLeft = INFLIGHT_BYTES_MAX - this.bytes;
+    return this.#hasSeveralGroups()
+      ? groupFrames < framesLeft && groupBytes < bytesLeft
+      : framesLeft > 0 && bytesLeft > 0;
+  }
+}
+
+export abstract class Pipeline {
+  readonly group: number;
+  readonly lane: Lane;
+  /** False if the pipeline only finishes its current calls. The pool then creates another one for new calls. */
+  acceptsCalls = true;
+  protected readonly channel: Channel;
+  protected readonly turn: Turn;
+  readonly #limiter: InflightLimiter;
+  readonly #backoff: Backoff;
+  #inflightFrames = 0;
+  #inflightBytes = 0;
+  /** When the current wait for progress began. Infinity if no call has arrived since the last progress. */
+  #waitingSince = Number.POSITIVE_INFINITY;
+  #lastError: EraftError | undefined;
+
+  constructor(group: number, lane: Lane, channel: Channel, turn: Turn, limiter: InflightLimiter, backoff: Backoff) {
+    this.group = group;
+    this.lane = lane;
+    this.channel = channel;
+    this.turn = turn;
+    this.#limiter = limiter;
+    this.#backoff = backoff;
+  }
+
+  /** True if nothing is queued or in flight, including batches whose callers have stopped waiting. */
+  abstract get isIdle(): boolean;
+
+  /** Resends unanswered batches, then sends new ones within the limits. Called after a turn and after a backoff. */
+  abstract flush(): void;
+
+  /** The most recent error that prevented sending. */
+  get lastError(): EraftError | undefined {
+    return this.channel.causeOfDelay(this.#lastError) ?? this.#lastError;
+  }
+
+  protected set lastError(error: EraftError | undefined) {
+    this.#lastError = error;
+  }
+
+  get isStalled(): boolean {
+    return this.turn.now() - this.#waitingSince >= STALL_MS;
+  }
+
+  /**
+   * Records that a call waits for this pipeline. Throws ERAFT_OVERLOADED if the pipeline is stalled and the client's
+   * queue is half full, which leaves the other half to other shards.
+   */
+  admit(isQueueHalfFull: boolean): void {
+    const now = this.turn.now();
+    this.#waitingSince = this.isIdle ? now : Math.min(this.#waitingSince, now);
+    if (!isQueueHalfFull || !this.isStalled) return;
+    const message = `shard ${this.group} is not responding, and the client's queue is at least half full. Retry later`;
+    throw new EraftError('ERAFT_OVERLOADED', message);
+  }
+
+  /** Records that the group has completed a batch. */
+  protected recordProgress(): void {
+    this.#waitingSince = Number.POSITIVE_INFINITY;
+  }
+
+  protected get isPaused(): boolean {
+    return !this.channel.isUp || this.#backoff.isWaiting;
+  }
+
+  /** Flushes after a delay. If the node itself has failed, disconnects, so that the retry can reach another node. */
+  protected retryLater(reason?: EraftError): void {
+    if (reason !== undefined && isNodeFailure(reason)) this.channel.fail(reason);
+    this.#backoff.wait(() => this.flush());
+  }
+
+  /** Resets the retry delay, and cancels the flush that `retryLater` has scheduled. */
+  resetBackoff(): void {
+    this.#backoff.reset();
+  }
+
+  protected hasCapacity(window?: SendWindow): boolean {
+    if (window?.canSend(this.#inflightBytes) === false) return false;
+    return this.#limiter.canSend(this.#inflightFrames, this.#inflightBytes);
+  }
+
+  /** Adds a frame of `bytes` to those in flight, or subtracts one. */
+  protected countInflight(sign: 1 | -1, bytes: number): void {
+    this.#inflightFrames += sign;
+    this.#inflightBytes += sign * bytes;
+    this.#limiter.frames += sign;
+    this.#limiter.bytes += sign * bytes;
+  }
+}
+
+/** Keeps one pipeline for each shard and lane that the client uses, and flushes them fairly. */
+export class PipelinePool<P extends Pipeline> implements ChannelListener {
+  readonly #turn: Turn;
+  readonly #create: (shard: Shard, lane: Lane) => P;
+  readonly #canSend: () => boolean;
+  readonly #byKey = new Map<number, P>();
+  /** The pipelines with work. The first one has waited longest for a flush. */
+  readonly #active = new Set<P>();
+  /** The idle pipelines, least recently used first. */
+  readonly #idle = new Set<P>();
+  /** Caches the result of the last `getOrCreate` until the next flush. */
+  #lastUsed: P | undefined;
+
+  constructor(turn: Turn, create: (shard: Shard, lane: Lane) => P, canSend: () => boolean) {
+    this.#turn = turn;
+    this.#create = create;
+    this.#canSend = canSend;
+  }
+
+  /** Returns the pipeline for a new call, and marks it as active. */
+  getOrCreate(shard: Shard, lane: Lane = LANE.plain): P {
+    const last = this.#lastUsed;
+    if (last?.group === shard.group && last.lane === lane && last.acceptsCalls) return last;
+    let pipeline = this.find(shard.group, lane);
+    if (pipeline === undefined) {
+      pipeline = this.#create(shard, lane);
+      this.#byKey.set(poolKey(shard.group, lane), pipeline);
+    }
+    if (!this.#active.has(pipeline)) {
+      this.#active.add(pipeline);
+      this.#idle.delete(pipeline);
+    }
+    this.#lastUsed = pipeline;
+    return pipeline;
+  }
+
+  find(group: number, lane: Lane): P | undefined {
+    const pipeline = this.#byKey.get(poolKey(group, lane));
+    return pipeline?.acceptsCalls ? pipeline : undefined;
+  }
+
+  all(): P[] {
+    return [...this.#active, ...this.#idle];
+  }
+
+  onUp(): void {
+    for (const pipeline of this.all()) pipeline.resetBackoff();
+    this.#turn.scheduleEnd();
+  }
+
+  onEnded(): void {
+    for (const pipeline of this.all()) pipeline.resetBackoff();
+  }
+
+  /** Flushes the active pipelines until `canSend` returns false. Those that were skipped go first next time. */
+  flush(): void {
+    this.#lastUsed = undefined;
+    let flushedStillActiveCount = 0;
+    for (const pipeline of this.#active) {
+      if (!this.#canSend()) {
+        this.#moveToBack(flushedStillActiveCount);
+        return;
+      }
+      pipeline.flush();
+      // If the pool has only one pipeline for new work, it stays active even when idle. That saves moving it between
+      // `#active` and `#idle` at every flush.
+      const isOnlyPipeline = this.#byKey.size === 1 && pipeline.acceptsCalls;
+      if (!isOnlyPipeline && pipeline.isIdle) this.#markIdle(pipeline);
+      else flushedStillActiveCount++;
+    }
+  }
+
+  /** Moves the first `count` active pipelines to the end of the order. */
+  #moveToBack(count: number): void {
+    let remaining = count;
+    for (const pipeline of this.#active) {
+      if (remaining-- === 0) return;
+      this.#active.delete(pipeline);
+      this.#active.add(pipeline);
+    }
+  }
+
+  #markIdle(pipeline: P): void {
+    this.#active.delete(pipeline);
+    this.#idle.add(pipeline);
+    if (!pipeline.acceptsCalls) this.#remove(pipeline);
+    if (this.#idle.size <= IDLE_PIPELINES_MAX) return;
+    const [oldest] = this.#idle;
+    if (oldest !== undefined) this.#remove(oldest);
+  }
+
+  #remove(pipeline: P): void {
+    const key = poolKey(pipeline.group, pipeline.lane);
+    if (this.#byKey.get(key) === pipeline) this.#byKey.delete(key);
+    this.#idle.delete(pipeline);
+  }
+}
+
+function poolKey(group: number, lane: Lane): number {
+  return group * LANE_COUNT + lane;
+}
+
+/**
+ * Congestion control for the writes that a client sends to one Raft group.
+ *
+ * Limits the bytes in flight to what the cluster can acknowledge in about half a second. Further writes would only
+ * queue on the node, time out and be resent. It is better that they wait in the client, where a write that times out
+ * has certainly not been applied.
+ *
+ * The window is halved after a slow response or an overload error, at most once for the requests that were in flight
+ * together. Otherwise it grows by a quarter per round trip. Unlike TCP, it thus reacts to delay rather than loss,
+ * because the bottleneck is a queue on the node.
+ */
+export class SendWindow {
+  #windowBytes = INFLIGHT_BYTES_INITIAL;
+  #lastShrunkAt = Number.NEGATIVE_INFINITY;
+
+  /** Returns true if another frame may be sent. This is always the case when nothing is in flight. */
+  canSend(inflightBytes: number): boolean {
+    return inflightBytes < this.#windowBytes;
+  }
+
+  /** @param requestBytes - The size of the request that was answered. */
+  onResponse(requestBytes: number, sentAt: number, now: number): void {
+    if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
+    else if (this.#windowBytes < INFLIGHT_BYTES_MAX)
+      this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + requestBytes / 4);
+  }
+
+  /** Halves the window, unless it has already been halved since `sentAt`. */
+  onCongestion(sentAt: number, now: number): void {
+    if (sentAt <= this.#lastShrunkAt) return;
+    this.#lastShrunkAt = now;
+    this.#windowBytes = Math.max(INFLIGHT_BYTES_MIN, this.#windowBytes / 2);
+  }
+}
