@@ -6,11 +6,13 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
+import { RequestBudget } from '../../ts/kv/request-budget.js';
 import { LoadMeter } from '../../ts/kv/split/load-meter.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { ResultDispatcher, WritePipeline, type WritePipelineDeps } from '../../ts/kv/write-pipeline.js';
 import { BufferPool, Slab } from '../../ts/multiraft/log/staging.js';
 import type { Replica } from '../../ts/multiraft/replica.js';
+import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
@@ -37,7 +39,7 @@ function encodeResults(index: number, term: number, batchResult: Uint8Array): Bu
  * Creates a pipeline for group 1. `propose` adds a pending write, and `apply` delivers encoded results. `responses`
  * collects what the writes' clients receive: the result as text, or an error code.
  */
-function setUp(): {
+function setUp(proposeBatch = (): void => undefined): {
   writes: WritePipeline;
   responses: string[];
   apply: (bytes: Buffer) => void;
@@ -48,11 +50,18 @@ function setUp(): {
   const deps = {
     clock: { now: () => 0 },
     counters: new Counters(),
+    log: { verifyBatch: () => 1 },
+    proposalBudget: new RequestBudget(10, 10_000),
     rejections: {
       reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
     },
   } as unknown as WritePipelineDeps;
-  const replica = { commitIndex: 0, status: () => ({ durableIndex: 0 }) } as unknown as Replica;
+  const replica = {
+    proposeBatch,
+    blockingFullDisks: [],
+    commitIndex: 0,
+    status: () => ({ durableIndex: 0 }),
+  } as unknown as Replica;
   const writes = new WritePipeline(deps, replica, new LoadMeter(seededRandom(SEED)));
   const stateMachine = {
     takeResults: (out: Uint8Array) => {
@@ -95,6 +104,22 @@ test('a result is delivered to the pending write with the same index and term', 
   apply(encodeResults(5, 2, Buffer.from('five')));
   apply(encodeResults(6, 2, Buffer.from('six')));
   assert.deepEqual(responses, ['five', 'six']);
+});
+
+test('a write whose batch the replica fails to take is not matched with the next batch', () => {
+  let callCount = 0;
+  const { writes } = setUp(() => {
+    if (callCount++ === 0) throw new RangeError('Array buffer allocation failed');
+  });
+  const request = (id: number) =>
+    new PendingRequest({ alive: true, reply: () => undefined }, FRAME.write, 1, id, 1_000);
+  const [failed, next] = [request(1), request(2)];
+  const frame = encodeSingleCommand(1, COMMAND.put, 'key');
+  assert.throws(() => writes.propose(frame, failed), RangeError);
+  writes.propose(frame, next);
+  const record = { slab: new Slab(new BufferPool()), start: 0, end: 8, commandCount: 1, batchCount: 1 };
+  assert.equal(writes.takeRequests(record)[0], next);
+  assert.equal(failed.mayBeApplied, false);
 });
 
 test('a result with a different term at the same index fails the pending write with an unknown outcome', () => {

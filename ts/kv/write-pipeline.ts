@@ -76,11 +76,12 @@ export class WritePipeline {
       pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget,
     );
     if (commandCount === 0) return false;
+    pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
+    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
+    // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
+    this.#unproposed.push(pending);
     // From here on, the write may be applied even if the request fails.
     pending.dispatchState = 'dispatched';
-    pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
-    this.#unproposed.push(pending);
-    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
     this.#deps.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);
