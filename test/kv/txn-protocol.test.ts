@@ -33,7 +33,7 @@ function describeEffect(effect: AttemptEffect): string {
 
 // Shard 1 is the coordinator and has key a. Shard 2 has m and n, and shard 3 has x. Capital letters name locks.
 const EVENTS = {
-  start: { type: 'start' },
+  next: { type: 'requestNext' },
   '1 grants': { type: 'lockedLocally', group: 1 },
   '2 grants': { type: 'prepared', group: 2, result: keySet('A', 2) },
   '2 grants one key': { type: 'prepared', group: 2, result: keySet('B', 1) },
@@ -49,18 +49,23 @@ const EVENTS = {
   '1 has a moving queue': { type: 'failed', group: 1, isQueueMoving: true },
 } satisfies Record<string, AttemptEvent>;
 
+const START = ['next', 'next', 'next'] as const;
+
 /** Each state, as the events that lead to it. */
 const STATES = {
   new: [],
-  waiting: ['start'],
-  'locked in 1 and 2': ['start', '1 grants', '2 grants'],
-  'locked in 2 and 3': ['start', '2 grants', '3 grants'],
-  'lacking one key': ['start', '1 grants', '3 grants', '2 grants one key'],
-  'wounded in 1': ['start', '1 grants', '2 grants', '1 wounds'],
-  'wounded in 2': ['start', '1 grants', '2 grants', '2 wounds'],
-  'wounded during a prepare': ['start', '1 grants', '3 grants', '2 grants one huge key', '2 wounds'],
-  proposed: ['start', '1 grants', '2 grants', '3 grants'],
-  failed: ['start', '1 fails'],
+  waiting: [...START],
+  'locked in 1 and 2': [...START, '1 grants', '2 grants'],
+  'locked in 2 and 3': [...START, '2 grants', '3 grants'],
+  'lacking one key': [...START, '1 grants', '3 grants', '2 grants one key'],
+  'wounded in 1': [...START, '1 grants', '2 grants', '1 wounds'],
+  'wounded in 2': [...START, '1 grants', '2 grants', '2 wounds'],
+  'wounded during a prepare': [...START, '1 grants', '3 grants', '2 grants one huge key', '2 wounds'],
+  proposed: [...START, '1 grants', '2 grants', '3 grants'],
+  failed: [...START, '1 fails'],
+  'waiting in 1': ['next'],
+  'waiting in 1 and 2': ['next', 'next'],
+  'refused at once by 2': ['next', 'next', '2 refuses'],
 } satisfies Record<string, (keyof typeof EVENTS)[]>;
 
 function attemptIn(state: keyof typeof STATES): LockAttempt {
@@ -76,7 +81,11 @@ const proposal = (...locks: string[]): string =>
   `forgetResolved, import ${locks.join(', import ')}, execute, decide ${locks.join(', decide ')}, unlockLocal`;
 
 const ATTEMPT_TABLE: [keyof typeof STATES, keyof typeof EVENTS, next: LockAttempt['state'], effects: string][] = [
-  ['new', 'start', 'locking', 'lockLocal a, prepare 2:mn, prepare 3:x'],
+  ['new', 'next', 'locking', 'lockLocal a'],
+  ['waiting in 1', 'next', 'locking', 'prepare 2:mn'],
+  ['waiting in 1', '1 grants', 'locking', ''],
+  ['waiting in 1 and 2', 'next', 'locking', 'prepare 3:x'],
+  ['refused at once by 2', 'next', 'failed', ''],
   ['new', '1 fails', 'failed', 'unlockLocal, retry 1'],
   ['waiting', '1 grants', 'locking', ''],
   ['waiting', '2 grants', 'locking', ''],
@@ -99,7 +108,7 @@ const ATTEMPT_TABLE: [keyof typeof STATES, keyof typeof EVENTS, next: LockAttemp
   ['wounded during a prepare', '2 refuses', 'locking', 'prepare 2:mn'],
   ['proposed', '2 wounds', 'proposed', ''],
   ['proposed', '1 fails', 'proposed', ''],
-  ['failed', 'start', 'failed', ''],
+  ['failed', 'next', 'failed', ''],
   ['failed', '1 grants', 'failed', ''],
   ['failed', '2 grants one key', 'failed', 'abort B:m-m'],
   ['failed', '2 refuses', 'failed', ''],
@@ -112,8 +121,13 @@ for (const [state, event, next, effects] of ATTEMPT_TABLE)
     assert.deepEqual([effectsOf(attempt, event), attempt.state], [effects, next]);
   });
 
+test('a shard that refuses at once leaves no further shard to request', () => {
+  assert.equal(attemptIn('waiting in 1 and 2').hasUnrequestedShard, true);
+  assert.equal(attemptIn('refused at once by 2').hasUnrequestedShard, false);
+});
+
 test('an attempt without keys is proposed at once', () => {
-  assert.equal(effectsOf(new LockAttempt(1, new Map()), 'start'), 'forgetResolved, execute, unlockLocal');
+  assert.equal(effectsOf(new LockAttempt(1, new Map()), 'next'), 'forgetResolved, execute, unlockLocal');
 });
 
 test('an abort is refused only while the attempt holds the lock', () => {

@@ -254,7 +254,9 @@ export class Coordinator {
     this.#attempts.add(attempt);
     this.#latestAttempt = attempt;
     const leaderless = [...keysByGroup.keys()].find((group) => group !== replica.groupId && !steps.hasLeader(group));
-    this.#dispatch(attempt, leaderless === undefined ? { type: 'start' } : { type: 'failed', group: leaderless });
+    if (leaderless !== undefined) this.#dispatch(attempt, { type: 'failed', group: leaderless });
+    do this.#dispatch(attempt, { type: 'requestNext' });
+    while (attempt.machine.hasUnrequestedShard);
   }
 
   /** The only entry for an attempt's events. An event that an effect raises synchronously waits for its turn. */

@@ -65,7 +65,7 @@ export type PreparedLock = TxnLock & KeySetChunk;
 
 /** `group` is the shard whose keys the event concerns. */
 export type AttemptEvent =
-  | { type: 'start' }
+  | { type: 'requestNext' }
   | { type: 'prepared'; group: number; result: StepResult }
   | { type: 'lockedLocally' | 'wounded'; group: number }
   | { type: 'failed'; group: number; isQueueMoving?: boolean };
@@ -86,7 +86,7 @@ interface ShardKeys {
   requestedKeys: string[];
   readonly locks: PreparedLock[];
   /** A `released` shard has given up its locks, and also gives up that of a prepare step that is still outstanding. */
-  state: 'waiting' | 'locked' | 'released';
+  state: 'unrequested' | 'waiting' | 'locked' | 'released';
 }
 
 // SAFETY: a participant whose lock has been held for too long asks the coordinator for the outcome, with a decide step.
@@ -114,11 +114,16 @@ export class LockAttempt {
   constructor(coordinator: number, keysByGroup: ReadonlyMap<number, string[]>) {
     this.#coordinator = coordinator;
     for (const [group, keys] of keysByGroup)
-      this.#shards.push({ group, keys, requestedKeys: keys, locks: [], state: 'waiting' });
+      this.#shards.push({ group, keys, requestedKeys: keys, locks: [], state: 'unrequested' });
   }
 
   get state(): 'locking' | 'proposed' | 'failed' {
     return this.#state;
+  }
+
+  /** Each shard needs its own `requestNext` event, so that a shard that refuses at once spares the remaining ones. */
+  get hasUnrequestedShard(): boolean {
+    return this.#shards.some(({ state }) => state === 'unrequested');
   }
 
   /** Returns the effects of `event`. The caller must perform all of them, in order, before the next event. */
@@ -126,8 +131,10 @@ export class LockAttempt {
     // A prepare step cannot be withdrawn, so it may grant a lock even after the attempt has ended.
     if (this.#state !== 'locking' && event.type !== 'prepared') return [];
     switch (event.type) {
-      case 'start':
-        return this.#shards.flatMap((shard) => this.#request(shard)).concat(this.#proposeIfLocked());
+      case 'requestNext': {
+        const shard = this.#shards.find(({ state }) => state === 'unrequested');
+        return shard === undefined ? this.#proposeIfLocked() : this.#request(shard);
+      }
       case 'prepared':
         return this.#onPrepared(this.#shard(event.group), event.result);
       case 'lockedLocally':
