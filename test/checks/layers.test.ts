@@ -169,7 +169,7 @@ test('in ts/kv, only the files that assemble the node import MultiRaft, Replica 
       layerOf(file) === 'kv' &&
       imports.get(file)?.some(({ specifier }) => internals.includes(resolveImport(file, specifier) ?? '')),
   );
-  assert.deepEqual(importers.sort(), ['ts/kv/assembly.ts', 'ts/kv/kv-node.ts']);
+  assert.deepEqual(importers.sort(), ['ts/kv/kv-node.ts', 'ts/kv/service.ts']);
 });
 
 test('the Raft core imports nothing outside its own directory', () => {

@@ -19,7 +19,7 @@ const EXEMPT = Object.values({
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
     'ts/kv/split/by-size.ts',
-    'ts/kv/write-pipeline.ts',
+    'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
     'ts/storage/offline-tools.ts',

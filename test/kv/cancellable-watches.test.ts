@@ -4,6 +4,7 @@ import { test } from 'node:test';
 import { PendingRequest } from '../../ts/kv/pending-request.js';
 import { CancellableWatches } from '../../ts/kv/watch/cancellable-watches.js';
 import { FRAME } from '../../ts/proto/frame.js';
+import { REJECTOR } from '../support/rejector.js';
 
 const WATCH_COUNT = 16_384;
 
@@ -17,7 +18,8 @@ function integerWithHash(hash: number): number {
 function cpuMicrosToAdd(ids: readonly number[]): number {
   const [watches, requester] = [new CancellableWatches(), { alive: true, reply: () => undefined }];
   const start = process.cpuUsage();
-  for (const id of ids) watches.add(new PendingRequest(requester, FRAME.watch, /* group */ 1, id, /* deadline */ 0));
+  for (const id of ids)
+    watches.add(new PendingRequest(REJECTOR, requester, FRAME.watch, /* group */ 1, id, /* deadline */ 0));
   const { user, system } = process.cpuUsage(start);
   return user + system;
 }

@@ -6,6 +6,7 @@ import { PendingRequest } from '../../ts/kv/pending-request.js';
 import { Forwarder, type ForwarderDeps } from '../../ts/kv/routing/forwarder.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
+import { REJECTOR } from '../support/rejector.js';
 import { decodeResponse, errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 
 function createForwarder(forwardFramesMax: number) {
@@ -16,15 +17,12 @@ function createForwarder(forwardFramesMax: number) {
     random: () => 0,
     limits: { forwardFramesMax },
     counters: new Counters(),
-    rejections: {
-      reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
-    },
   } as unknown as ForwarderDeps;
   const forwarder = new Forwarder(deps);
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
   const forward = (group = 1): PendingRequest => {
-    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, group, /* requestId */ 1, 1_000);
+    const pending = new PendingRequest(REJECTOR, { alive: true, reply }, FRAME.read, group, /* requestId */ 1, 1_000);
     assert.equal(forwarder.forward(readFrame(['a']), pending, 2), true); // To node 2.
     return pending;
   };

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
 import { FairShare } from '../../ts/kv/auth/quota.js';
-import { type BudgetUser, RequestBudget } from '../../ts/kv/request-budget.js';
+import { type BudgetUser, RequestBudget } from '../../ts/kv/pending-request.js';
 
 /** Charges requests of one byte until the budget rejects one. Returns how many it admitted. */
 function fill(budget: RequestBudget, user: BudgetUser): number {

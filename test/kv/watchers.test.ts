@@ -12,6 +12,7 @@ import { WatcherSet } from '../../ts/kv/watch/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
 import { fc } from '../support/fast-check.js';
+import { REJECTOR } from '../support/rejector.js';
 
 const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
@@ -67,7 +68,7 @@ test('each watcher is woken at its first matching change, for any order of pages
           // The request id is `i`, the index of the watch. The other arguments do not matter here.
           watchers.add(
             { ...BASE_WATCH_REQUEST, ...range, position },
-            new PendingRequest({ alive: true, reply: () => undefined }, 0, 1, i, 0),
+            new PendingRequest(REJECTOR, { alive: true, reply: () => undefined }, 0, 1, i, 0),
           );
         }
         const wokenAt = watches.map(() => -1);

@@ -5,8 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import { PendingRequest } from '../../ts/kv/pending-request.js';
-import { RequestBudget } from '../../ts/kv/request-budget.js';
+import { PendingRequest, RequestBudget } from '../../ts/kv/pending-request.js';
 import { LoadMeter } from '../../ts/kv/split/load-meter.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { ResultDispatcher, WritePipeline, type WritePipelineDeps } from '../../ts/kv/write-pipeline.js';
@@ -15,6 +14,7 @@ import type { Replica } from '../../ts/multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
+import { REJECTOR } from '../support/rejector.js';
 import { SEED } from '../support/seeds.js';
 import { decodeResponse, errorCodeOrKind } from '../support/simulated/frames.js';
 
@@ -52,9 +52,6 @@ function setUp(proposeBatch = (): void => undefined): {
     counters: new Counters(),
     log: { verifyBatch: () => 1 },
     proposalBudget: new RequestBudget(10, 10_000),
-    rejections: {
-      reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
-    },
   } as unknown as WritePipelineDeps;
   const replica = {
     proposeBatch,
@@ -71,14 +68,14 @@ function setUp(proposeBatch = (): void => undefined): {
       return next.length;
     },
   } as unknown as StateMachine;
-  const resultDispatcher = new ResultDispatcher(stateMachine, (group) => (group === 1 ? writes : undefined));
+  const resultDispatcher = new ResultDispatcher(stateMachine);
   const reply = (frame: Uint8Array): void => {
     const body = Buffer.from(frame.subarray(16)).toString(); // Skip the frame header.
     responses.push(frame[0] === FRAME.writeReply ? body : errorCodeOrKind(decodeResponse(frame)));
   };
   const propose = (index: number, term: number): void => {
     // The numbers are the group id, the request id and the deadline.
-    const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
+    const waiter = new PendingRequest(REJECTOR, { alive: true, reply }, FRAME.write, 1, index, 1_000);
     const record = {
       // The buffer that holds the proposal's bytes, from `start` to `end`. Its content does not matter here.
       slab: new Slab(new BufferPool()),
@@ -88,6 +85,7 @@ function setUp(proposeBatch = (): void => undefined): {
       batchCount: 1,
     };
     writes.onProposed(index, term, record, [waiter]);
+    resultDispatcher.markWaiting(1, writes);
   };
   const apply = (bytes: Buffer): void => {
     queue = [bytes];
@@ -112,7 +110,7 @@ test('a write whose batch the replica fails to take is not matched with the next
     if (callCount++ === 0) throw new RangeError('Array buffer allocation failed');
   });
   const request = (id: number) =>
-    new PendingRequest({ alive: true, reply: () => undefined }, FRAME.write, 1, id, 1_000);
+    new PendingRequest(REJECTOR, { alive: true, reply: () => undefined }, FRAME.write, 1, id, 1_000);
   const [failed, next] = [request(1), request(2)];
   const frame = encodeSingleCommand(1, COMMAND.put, 'key');
   assert.throws(() => writes.propose(frame, failed), RangeError);

@@ -24,6 +24,7 @@ import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js'
 import type { StateMachine } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
+import { REJECTOR } from '../support/rejector.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
@@ -202,7 +203,8 @@ test('each deadline fires once, not early and at most about one tick late', () =
   const deadlines = new DeadlineWheel(1_000);
   const from = { alive: true, reply: () => undefined };
   const times = [1_000, 1_001, 1_033, 1_500, 9_000, 9_300, 60_000, 600_000];
-  for (const at of times) deadlines.add(new PendingRequest(from, /* kind */ 3, /* group */ 1, /* id */ 1, at));
+  for (const at of times)
+    deadlines.add(new PendingRequest(REJECTOR, from, /* kind */ 3, /* group */ 1, /* id */ 1, at));
   // A deadline may fire late by one 50 ms tick plus two 32 ms slots of the wheel.
   for (let now = 1_000; now <= 700_000; now += 50) {
     deadlines.advance(now, (pending) => {

@@ -3,16 +3,10 @@ import { decodeError } from '../proto/connection-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { malformed } from '../proto/table-reader.js';
 import type { Requester } from './requester.js';
+import type { Router } from './routing/router.js';
 
 /** The body of the expected response, which is valid only during the callback, or the reason why there is none. */
 export type InternalResponse = Uint8Array | EraftError;
-
-/** The router's entry points for the node's own requests. */
-export interface InternalRoutes {
-  handleInternal(frame: Uint8Array, requester: Requester): void;
-  /** Returns false, and sends no response, if the peer is unreachable. */
-  sendToPeer(frame: Uint8Array, requester: Requester, node: number, timeoutMs: number): boolean;
-}
 
 const NOTIFY_TIMEOUT_MS = 1_000;
 const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
@@ -22,20 +16,24 @@ const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
  * with the timeout in its header, unless it is addressed to a peer. It is sent once; retries are up to the caller.
  */
 export class InternalClient {
-  readonly #router: InternalRoutes;
+  readonly #router: Router;
 
-  constructor(router: InternalRoutes) {
+  constructor(router: Router) {
     this.#router = router;
   }
 
   /** Calls `onResponse` exactly once, possibly before it returns. `responseKind` is the expected `FRAME` value. */
   send(frame: Uint8Array, responseKind: number, onResponse: (response: InternalResponse) => void): void {
-    this.#router.handleInternal(frame, internalRequester(responseKind, onResponse));
+    this.#router.handle(frame, internalRequester(responseKind, onResponse), /* isInternal */ true);
   }
 
   /** Resolves with the result of `decode`, whose argument is valid only during the call. */
   request<T>(frame: Uint8Array, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return responseTo((requester) => this.#router.handleInternal(frame, requester), responseKind, decode);
+    return responseTo(
+      (requester) => this.#router.handle(frame, requester, /* isInternal */ true),
+      responseKind,
+      decode,
+    );
   }
 
   /** Like `request`, but `node` itself must respond. Rejects with ERAFT_UNAVAILABLE if that node is unreachable. */
@@ -55,7 +53,7 @@ export class InternalClient {
 
   /** Sends a request whose outcome does not matter. */
   notify(frame: Uint8Array): void {
-    this.#router.handleInternal(frame, DISCARD_RESPONSE);
+    this.#router.handle(frame, DISCARD_RESPONSE, /* isInternal */ true);
   }
 
   notifyPeer(node: number, frame: Uint8Array): void {

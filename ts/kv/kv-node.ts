@@ -1,47 +1,42 @@
 import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { SILENT_LOGGER } from '../base/logger.js';
 import { clearInterval, setInterval } from '../base/timers.js';
-import { emitSafely } from '../base/user-callbacks.js';
 import type { BusyPoller } from '../multiraft/busy-poll.js';
 import { MultiRaft } from '../multiraft/multi-raft.js';
 import { StorageSnapshotFiles } from '../multiraft/snapshot/storage-files.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
+import type { Storage } from '../storage/index.js';
 import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
-import { createKvService } from './assembly.js';
-import { openDataDir } from './data-dir.js';
+import { type JoinResult, openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
   dataDirOptionsOf,
   fitToProcessLimits,
   type KvNodeOptions,
+  type NodeSettings,
   resolveSettings,
   resolveTls,
+  type StorageEvents,
 } from './node-options.js';
-import type { KvService, LeaderHint } from './service.js';
-import { prepareShutdown } from './shutdown.js';
+import { type KvNodeEvents, KvService } from './service.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
-import type { NodeRole } from './status/status.js';
 import { VitalSigns } from './status/vital-signs.js';
 
 export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';
+export type { KvNodeEvents } from './service.js';
 
-export interface KvNodeEvents {
-  /** The leader's node id or client address has changed. */
-  leader: [leader: LeaderHint];
-  state: [role: NodeRole, term: number];
-  failed: [error: EraftError];
-}
-
-/** The default limit on outstanding write requests (batches) per client connection. Reads have the same limit. */
-const INFLIGHT_BATCHES_MAX = 256;
+const TRANSFER_POLL_MS = 5;
+/**
+ * The longest shutdown, in election timeouts: one for a leadership transfer to finish or abort, and one for the new
+ * leader to respond to the requests that were queued meanwhile.
+ */
+const ELECTION_TIMEOUTS_MAX = 2;
 /** An arbitrary long interval for a timer whose only purpose is to keep the process running. */
 const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 
@@ -55,7 +50,7 @@ const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 export class KvNode {
   readonly id: ReplicaId;
   readonly service: KvService;
-  readonly events: EventEmitter<KvNodeEvents>;
+  readonly events = new EventEmitter<KvNodeEvents>();
   readonly tls: TlsContext | undefined;
   /**
    * The TLS configurations that status and metrics report on: `tls`, plus any that the server adds for ports with their
@@ -66,32 +61,61 @@ export class KvNode {
   readonly #storage: Storage;
   readonly #network: Network;
   readonly #clock: Clock;
-  readonly #counters: Counters;
+  readonly #counters = new Counters();
   readonly #vitals: VitalSigns | undefined;
   readonly #busyPoller: BusyPoller | undefined;
   #closing: Promise<void> | null = null;
   /** The callbacks of pending `ready` calls. */
   readonly #readyWaiters = new Set<(error: EraftError | null) => void>();
 
-  private constructor(deps: KvNodeDeps, events: EventEmitter<KvNodeEvents>) {
-    this.id = deps.id;
-    this.service = deps.service;
-    this.events = events;
-    this.tls = deps.tls;
-    this.certificates = deps.certificates;
-    this.#multiRaft = deps.multiRaft;
-    this.#storage = deps.storage;
-    this.#network = deps.network;
-    this.#clock = deps.clock;
-    this.#counters = deps.counters;
-    this.#vitals = deps.vitals;
-    this.#busyPoller = deps.busyPoller;
-    let lastLeader: LeaderHint = deps.service.leader;
-    deps.service.onLeaderChange((leader) => {
-      if (leader === lastLeader) return;
-      lastLeader = leader;
-      emitSafely(events, 'leader', leader);
+  private constructor(
+    options: KvNodeOptions,
+    settings: NodeSettings,
+    storage: Storage,
+    joined: JoinResult | undefined,
+  ) {
+    const { clock, random, logger, tls, limits, times, clientAddress, labels, build } = settings;
+    const { nodeId } = storage.identity;
+    const network = settings.network(nodeId);
+    const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
+    const busyPoller = createBusyPoller(options, clock);
+    this.id = nodeId;
+    this.tls = tls;
+    this.certificates = new Set(tls && [tls]);
+    this.#storage = storage;
+    this.#network = network;
+    this.#clock = clock;
+    this.#busyPoller = busyPoller;
+    this.#multiRaft = new MultiRaft({
+      nodeId,
+      initialCluster,
+      joined,
+      metaGroupId: META_GROUP,
+      storage,
+      snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
+      network,
+      clock,
+      unixMs: settings.unixMs,
+      busyPoller,
+      random,
+      logger,
+      limits,
+      times,
+      clientAddress,
+      labels,
+      build,
     });
+    const multiRaft = this.#multiRaft;
+    const counters = this.#counters;
+    // An injected clock means a simulation, where health measurements of the real machine would break determinism.
+    this.#vitals = options.environment?.clock
+      ? undefined
+      : new VitalSigns({ cluster: multiRaft.cluster, clock, counters, storage, dir: options.dir });
+    const { events, certificates } = this;
+    this.service = new KvService(
+      { multiRaft, storage, network, counters, events, certificates, vitals: this.#vitals },
+      settings,
+    );
   }
 
   /**
@@ -104,77 +128,19 @@ export class KvNode {
   static async open(givenOptions: KvNodeOptions): Promise<KvNode> {
     const options = fitToProcessLimits(givenOptions);
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
-    const { clock, random, tls } = settings;
-    // Called when the storage engine has completed work. Assigned below, once `multiRaft` exists.
-    let onStorageProgress = (): void => undefined;
-    const logger = options.logger ?? SILENT_LOGGER;
+    const { logger } = settings;
+    const storageEvents: StorageEvents = new EventEmitter();
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
-    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => onStorageProgress()));
+    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, storageEvents));
     try {
       const nodeId = storage.identity.nodeId;
       if (joined !== undefined) logger.info('joined the cluster', { node: nodeId });
       else if (options.join !== undefined)
         logger.info('ignoring the join option: the data directory already belongs to a cluster');
-      const network = settings.network(nodeId);
-      const { limits, times, clientAddress, labels, build } = settings;
-      const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[nodeId, settings.listen]]);
-      const busyPoller = createBusyPoller(options, clock);
-      const multiRaft = new MultiRaft({
-        nodeId,
-        initialCluster,
-        joined,
-        metaGroupId: META_GROUP,
-        storage,
-        snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
-        network,
-        clock,
-        unixMs: settings.unixMs,
-        busyPoller,
-        random,
-        logger,
-        limits,
-        times,
-        clientAddress,
-        labels,
-        build,
-      });
-      // A turn is one pass in which `multiRaft` processes the pending work of its replicas.
-      onStorageProgress = () => multiRaft.requestTurn();
-      const events = new EventEmitter<KvNodeEvents>();
-      const counters = new Counters();
-      // Empty without TLS.
-      const certificates = new Set(tls && [tls]);
-      // An injected clock means a simulation, where health measurements of the real machine would break determinism.
-      const vitals = options.environment?.clock
-        ? undefined
-        : new VitalSigns({ cluster: multiRaft.cluster, clock, counters, storage, dir: options.dir });
-      const { service, raftEvents } = createKvService(multiRaft, {
-        log: storage.log,
-        stateMachine: storage.stateMachine,
-        network,
-        clock,
-        random,
-        logger,
-        limits,
-        counters,
-        tls,
-        certificates,
-        users: settings.users,
-        bootstrapId: storage.identity.bootstrapId,
-        version: build.version,
-        vitals,
-        segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
-        readSnapshotsMax: options.storage?.readSnapshotsMax ?? STORAGE_DEFAULTS.readSnapshotsMax,
-        readSnapshotIdleMs: options.storage?.readSnapshotIdleMs ?? STORAGE_DEFAULTS.readSnapshotIdleMs,
-        inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
-        onRoleChange: (role, term) => emitSafely(events, 'state', role, term),
-        onFailed: (error) => emitSafely(events, 'failed', error),
-      });
-      const node = new KvNode(
-        { id: nodeId, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
-        events,
-      );
-      await multiRaft.start(raftEvents);
+      const node = new KvNode(options, settings, storage, joined);
+      // Earlier progress is not lost, because `MultiRaft` polls the storage engine in its first turn.
+      storageEvents.on('progress', () => node.#multiRaft.requestTurn());
+      await node.#multiRaft.start(node.service);
       return node;
     } catch (error) {
       await storage.close();
@@ -291,7 +257,30 @@ export class KvNode {
    * @returns True if at least one transfer was started, and this node stepped down in every group in which one was.
    */
   transferLeadership(): Promise<boolean> {
-    return prepareShutdown(this.#multiRaft.cluster, this.service, this.#clock);
+    const { cluster } = this.#multiRaft;
+    const leading = cluster.replicas.filter((replica) => replica.role === 'leader');
+    // `transferLeadership` chooses a follower, and returns whether it started a transfer.
+    const transferring = cluster.failure === null ? leading.filter((replica) => replica.transferLeadership()) : [];
+    if (transferring.length === 0) return Promise.resolve(false);
+    const deadline = this.#clock.now() + ELECTION_TIMEOUTS_MAX * cluster.electionTimeoutMs;
+    // `transferee` is 0 once a transfer has ended, and `leader` is 0 while the new leader is unknown.
+    const isBusy = (): boolean => {
+      if (transferring.some(({ transferee }) => transferee !== 0)) return true;
+      const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
+      const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = this.service.gauges;
+      const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
+      return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
+    };
+    return new Promise((resolve) => {
+      const poll = (): void => {
+        if (cluster.failure !== null || this.#clock.now() >= deadline || !isBusy())
+          resolve(transferring.every(({ role }) => role !== 'leader'));
+        else this.#clock.after(TRANSFER_POLL_MS, poll);
+      };
+      // Wake the replicas, so that they send the messages of the transfers.
+      for (const replica of cluster.replicas) replica.schedule();
+      poll();
+    });
   }
 
   /**
@@ -324,18 +313,4 @@ export class KvNode {
 /** @param inDoubt - True if the request may have been applied. */
 function closedError(inDoubt: boolean): EraftError {
   return new EraftError('ERAFT_CLOSED', 'the node is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
-}
-
-interface KvNodeDeps {
-  readonly id: ReplicaId;
-  readonly service: KvService;
-  readonly multiRaft: MultiRaft;
-  readonly storage: Storage;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly counters: Counters;
-  readonly vitals: VitalSigns | undefined;
-  readonly busyPoller: BusyPoller | undefined;
-  readonly tls: TlsContext | undefined;
-  readonly certificates: Set<TlsContext>;
 }

@@ -1,83 +1,120 @@
-import type { Clock, Random } from '../base/clock.js';
-import type { ClusterView, TurnRequests } from '../multiraft/cluster-view.js';
-import type { BufferPool } from '../multiraft/log/staging.js';
-import type { NodeLimits } from '../multiraft/options.js';
+import { EraftError } from '../base/errors.js';
+import type { ClusterView } from '../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import type { RequestTags } from '../multiraft/request-tags.js';
-import type { LogStore, StateMachine } from '../storage/index.js';
-import type { Network } from '../transport/network.js';
-import { KeyExpiry } from './expiry.js';
-import type { InternalClient } from './internal-client.js';
-import { ReadExecutor } from './reads/read-executor.js';
-import { ReadQueue } from './reads/read-queue.js';
-import { RevisionWaits } from './reads/revision-waits.js';
-import { RequestBudget } from './request-budget.js';
+import { decodeChangeRequest } from '../proto/change-frames.js';
+import { decodeBatchKind } from '../proto/command-batch.js';
+import { decodeCrossShardSnapshotRequest } from '../proto/cross-shard-snapshot.js';
+import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
+import { decodeReadSummary } from '../proto/read-batch.js';
+import { decodeScanRequest } from '../proto/scan-frames.js';
+import type { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
+import type { PendingRequest } from './pending-request.js';
+import type { ReadExecutor } from './reads/read-executor.js';
+import type { ReadQueue } from './reads/read-queue.js';
+import type { ScanHandler } from './reads/scan-handler.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
-import type { LeaderTracker } from './routing/leader-tracker.js';
-import type { Rejections } from './routing/rejections.js';
-import { Shard } from './shard.js';
-import { LoadMeter } from './split/load-meter.js';
-import type { Counters, Gauges } from './status/metrics.js';
-import type { Transactions } from './txn/transactions.js';
-import { ChangeFeed } from './watch/change-feed.js';
-import { ResultDispatcher, WritePipeline } from './write-pipeline.js';
+import type { Shard } from './shard.js';
+import type { ResultDispatcher } from './write-pipeline.js';
 
 const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
 
-export interface LocalShardsDeps {
+interface LocalShardsDeps {
   readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
-  readonly bufferPool: BufferPool;
-  readonly log: LogStore;
-  readonly stateMachine: StateMachine;
-  readonly network: Network;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly limits: NodeLimits;
-  readonly counters: Counters;
-  readonly client: InternalClient;
-  readonly rejections: Rejections;
   readonly dispatcher: LeaderDispatcher;
-  readonly leaders: LeaderTracker;
-  readonly createTransactions: (replica: ReplicaHandle, writes: WritePipeline, budget: RequestBudget) => Transactions;
+  readonly shards: ReadonlyMap<number, Shard>;
+  readonly results: ResultDispatcher;
+  readonly readExecutor: ReadExecutor;
+  readonly scans: ScanHandler;
+  readonly crossShardSnapshots: CrossShardSnapshotHandler;
 }
 
 /**
- * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work, so
- * that idle shards cost nothing in a turn (one iteration of the event loop).
+ * Serves the requests that are addressed to one shard. Each `FrameHandler` decides whether the local replica serves the
+ * request, or whether it goes to the leader. Idle shards cost nothing in a turn (one iteration of the event loop).
  */
 export class LocalShards {
-  readonly byGroup = new Map<number, Shard>();
-  /** The shard of the meta group, which stores the cluster's metadata and has a replica on every node. */
-  readonly metaShard: Shard;
-  readonly #deps: LocalShardsDeps;
-  readonly #readExecutor: ReadExecutor;
   /** The read queues (one per shard) that have work to do in this turn. */
-  readonly #activeReads = new Set<ReadQueue>();
-  readonly #budgets: ReturnType<typeof createBudgets>;
-  readonly #results: ResultDispatcher;
+  readonly activeReads = new Set<ReadQueue>();
+  readonly #deps: LocalShardsDeps;
 
   constructor(deps: LocalShardsDeps) {
-    const { cluster, turns, tags, bufferPool, stateMachine, rejections, limits } = deps;
     this.#deps = deps;
-    this.#budgets = createBudgets(limits);
-    this.#readExecutor = new ReadExecutor(
-      { cluster, turns, tags, bufferPool, stateMachine, rejections },
-      this.#budgets.parkedBudget,
-    );
-    this.#results = new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes);
-    this.metaShard = this.add(cluster.metaReplica);
   }
 
-  get gauges(): Omit<Gauges, 'framesWaitingForLeader' | 'forwardsPending'> {
-    const { proposalBudget, txnStepBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
-    return {
-      proposalsInFlight: proposalBudget.frames,
-      txnStepsInFlight: txnStepBudget.frames,
-      readsWaiting: readBudget.frames + parkedBudget.frames,
-      watchers: watcherBudget.frames,
-    };
+  /**
+   * The path of a write on the server:
+   *
+   * 1. Find the shard's leader. On any other node, the request is forwarded or waits.
+   * 2. Leave a batch that spans shards, or a step of one, to the two-phase commit.
+   * 3. Validate the batch, and add it to this turn's log entry (`WritePipeline.propose`).
+   * 4. `MultiRaft` appends that entry (`WritePipeline.onProposed`), replicates, commits and executes it.
+   * 5. Respond with the batch's result (`WritePipeline.onResults`).
+   */
+  write(frame: Uint8Array, pending: PendingRequest): void {
+    const shard = this.leaderOrForward(frame, pending);
+    if (shard === undefined) return;
+    const kind = decodeBatchKind(frameBody(frame));
+    if (kind === 'singleShard') {
+      shard.retryIfBlocked(frame, pending);
+      shard.writes.propose(frame, pending);
+    } else shard.transactions.handleWrite(kind, frame, pending);
+  }
+
+  read(frame: Uint8Array, pending: PendingRequest): void {
+    const { crossShardSnapshots, dispatcher } = this.#deps;
+    if (crossShardSnapshots.tryHandleRead(frame, pending)) return;
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard === undefined) return;
+    const body = frameBody(frame);
+    const summary = decodeReadSummary(body);
+    shard.retryIfBlocked(frame, pending);
+    if (summary.isFromCrossShardSnapshot) {
+      const message = 'the cross-shard snapshot is no longer open on this node. Retry the read';
+      throw new EraftError('ERAFT_SNAPSHOT_LOST', message);
+    }
+    if (!summary.linearizable || dispatcher.serveOrForward(frame, pending, shard.replica))
+      shard.reads.addRead(body, summary, pending);
+  }
+
+  scan(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#deps.crossShardSnapshots.tryHandleRead(frame, pending)) return;
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard !== undefined) this.#deps.scans.handle(frame, pending, shard);
+  }
+
+  closeReadSnapshot(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#localOrForward(frame, pending) !== undefined) this.#deps.scans.handleCloseSnapshot(frame, pending);
+  }
+
+  /**
+   * Any replica can serve a watch, but a follower with a full or stalled disk passes it to the leader. The cluster id
+   * is checked first, because a watch that resumes from another cluster may name a group that does not exist.
+   */
+  watch(frame: Uint8Array, pending: PendingRequest): void {
+    const { cluster, dispatcher } = this.#deps;
+    const request = decodeChangeRequest(frameBody(frame), pending.group);
+    const clusterId = cluster.membership.clusterId;
+    if (clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    if (request.cluster !== '' && request.cluster !== clusterId) {
+      const message = 'the cursor belongs to another cluster, or predates a restore. Start a new watch';
+      throw new EraftError('ERAFT_HISTORY_LOST', message);
+    }
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard === undefined) return;
+    const { changeFeed, replica } = shard;
+    if (!changeFeed.isStalled || dispatcher.serveOrForward(frame, pending, replica))
+      changeFeed.handle(request, pending);
+  }
+
+  /**
+   * A `probe`, which checks that a shard is ready to take part in a snapshot, goes to the shard's leader. The other
+   * request types are never forwarded: all but `open` and `close` are reserved for nodes, and forwarding would make a
+   * client's request appear to come from a node.
+   */
+  crossShardSnapshot(frame: Uint8Array, pending: PendingRequest): void {
+    const request = decodeCrossShardSnapshotRequest(frameBody(frame));
+    if (request.type !== 'probe' || this.leaderOrForward(frame, pending) !== undefined)
+      this.#deps.crossShardSnapshots.handle(request, pending);
   }
 
   /**
@@ -85,34 +122,16 @@ export class LocalShards {
    * Reported in the node's status.
    */
   get blockedTransactions(): { shard: number; coordinator: number }[] {
-    return [...this.byGroup]
+    return [...this.#deps.shards]
       .flatMap(([shard, { transactions }]) =>
         transactions.blockingCoordinators.map((coordinator) => ({ shard, coordinator })),
       )
       .slice(0, BLOCKED_TRANSACTIONS_LISTED_MAX);
   }
 
-  add(replica: ReplicaHandle): Shard {
-    const shard = this.byGroup.get(replica.groupId) ?? this.#createShard(replica);
-    this.byGroup.set(replica.groupId, shard);
-    return shard;
-  }
-
-  remove(group: number): void {
-    const shard = this.byGroup.get(group);
-    this.byGroup.delete(group);
-    this.#deps.leaders.untrack(group);
-    shard?.onRemoved();
-  }
-
-  /** Resumes the reads that were paused by backpressure. */
-  resumeReads(): void {
-    this.#readExecutor.resume();
-  }
-
   beforeTurn(): void {
-    this.#readExecutor.startTurn();
-    for (const reads of this.#activeReads) reads.requestReadIndex();
+    this.#deps.readExecutor.startTurn();
+    for (const reads of this.activeReads) reads.requestReadIndex();
   }
 
   /**
@@ -121,71 +140,58 @@ export class LocalShards {
    */
   afterApply(): boolean {
     // `resultsBytes` is the size of the write results that the storage engine has ready.
-    this.#results.drain(this.#deps.cluster.progress.resultsBytes);
+    this.#deps.results.drain(this.#deps.cluster.progress.resultsBytes);
     let applyRequested = false;
-    for (const reads of this.#activeReads) {
-      // The queue passes its ready reads to `#readExecutor`, which performs them below.
+    for (const reads of this.activeReads) {
+      // The queue passes its ready reads to the executor, which performs them below.
       if (reads.serve()) applyRequested = true;
-      if (reads.isIdle) this.#activeReads.delete(reads);
+      if (reads.isIdle) this.activeReads.delete(reads);
     }
-    this.#readExecutor.serve();
+    this.#deps.readExecutor.serve();
     return applyRequested;
   }
 
   /** Drops the reads that have timed out or whose client has disconnected, and retries those that are parked. */
   tick(): void {
-    for (const reads of this.#activeReads) reads.sweep();
-    this.#readExecutor.sweep();
-    this.#readExecutor.resume();
+    for (const reads of this.activeReads) reads.sweep();
+    this.#deps.readExecutor.sweep();
+    this.#deps.readExecutor.resume();
   }
 
-  #createShard(replica: ReplicaHandle): Shard {
-    const { cluster, turns, tags, bufferPool, log, stateMachine, network, clock, random, limits } = this.#deps;
-    const { counters, client, rejections, dispatcher, leaders } = this.#deps;
-    const { proposalBudget, txnStepBudget, lockWaitBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
-    const executor = this.#readExecutor;
-    const activeReads = this.#activeReads;
-    const meter = new LoadMeter(random);
-    const writes = new WritePipeline(
-      { log, clock, counters, rejections, proposalBudget, txnStepBudget },
-      replica,
-      meter,
-    );
-    const transactions = this.#deps.createTransactions(replica, writes, lockWaitBudget);
-    const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
-    const revisionWaits = new RevisionWaits({ cluster, stateMachine, client, rejections }, replica, parkedBudget);
-    const readDeps = {
-      cluster,
-      bufferPool,
-      log,
-      stateMachine,
-      counters,
-      rejections,
-      executor,
-      readBudget,
-      activeReads,
-    };
-    const reads = new ReadQueue(readDeps, replica, revisionWaits, expiry, meter);
-    const feedDeps = { cluster, turns, tags, bufferPool, stateMachine, network, clock, limits, client, rejections };
-    const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
-    const parts = { replica, writes, reads, transactions, leaderHints: leaders.track(replica), meter, expiry };
-    return new Shard({ dispatcher, results: this.#results, createChangeFeed }, parts);
+  /** Returns the shard if this node leads it. Otherwise the dispatcher takes the request. */
+  leaderOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#localOrForward(frame, pending);
+    return shard && this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica) ? shard : undefined;
+  }
+
+  /** Returns the shard if its local data may be read. Otherwise the dispatcher takes the request. */
+  #readableOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#localOrForward(frame, pending);
+    if (shard === undefined || !shard.replica.isDiverged) return shard;
+    // The dispatcher never lets a diverged replica serve.
+    this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica);
+    return undefined;
+  }
+
+  /** Returns the shard if it has a usable replica on this node. Otherwise the dispatcher takes the request. */
+  #localOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+    const shard = this.#deps.shards.get(pending.group);
+    if (shard !== undefined && this.#isUsable(shard.replica, frame)) return shard;
+    this.#deps.dispatcher.forward(frame, pending);
+    return undefined;
+  }
+
+  /**
+   * Returns false for a replica that is still waiting for its initial data, or that its leader cannot reach. Stale
+   * reads of the meta group always stay on this node: backups and access control use them to examine the local replica.
+   */
+  #isUsable(replica: ReplicaHandle, frame: Uint8Array): boolean {
+    const isCutOff = this.#deps.dispatcher.isCutOffFromLeader(replica);
+    return replica.groupId === META_GROUP ? !isCutOff || isStaleRead(frame) : !isCutOff && replica.appliedIndex > 0;
   }
 }
 
-/** Each budget limits the number and total size of one class of pending requests, over all shards. */
-function createBudgets(limits: NodeLimits) {
-  return {
-    proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-    // Steps of the two-phase commit are only counted, because the client requests that cause them are already limited.
-    // In a shared budget, the writes that wait for a transaction's locks could block the steps that release them.
-    txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
-    // For requests that wait on keys which a cross-shard transaction has locked.
-    lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
-    readBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
-    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
-    // earlier responses. Such reads must not crowd out others.
-    parkedBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
-    watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
-  };
+function isStaleRead(frame: Uint8Array): boolean {
+  if (frame[0] === FRAME.read) return !decodeReadSummary(frameBody(frame)).linearizable;
+  return frame[0] === FRAME.scan && !decodeScanRequest(frameBody(frame)).linearizable;
 }

@@ -1,4 +1,5 @@
 // The options of a node, their validation, and the settings derived from them.
+import type { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
@@ -39,6 +40,8 @@ import type { AccessPolicy } from './auth/access-control.js';
 import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
 import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
+
+const INFLIGHT_BATCHES_MAX = 256;
 
 /**
  * The node's external dependencies, including `build`, which is its eraft version and supported feature levels. Tests
@@ -113,6 +116,9 @@ export interface KvNodeOptions {
   readonly environment?: Partial<Environment> | undefined;
 }
 
+/** `progress` means that the storage engine has completed background work. */
+export type StorageEvents = EventEmitter<{ progress: [] }>;
+
 /** The validated options, with defaults filled in. */
 export interface NodeSettings {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
@@ -135,16 +141,16 @@ export interface NodeSettings {
   readonly random: Random;
   readonly network: (id: ReplicaId) => Network;
   readonly build: Build;
+  readonly logger: Logger;
+  readonly tuning: StorageTuning;
+  readonly inflightBatchesMax: number;
 }
 
-/**
- * Returns the options with which to open the data directory and its storage engine. `onProgress` is called when the
- * engine has completed background work.
- */
+/** Returns the options with which to open the data directory, whose storage engine reports to `events`. */
 export function dataDirOptionsOf(
   options: KvNodeOptions,
   settings: NodeSettings,
-  onProgress: () => void,
+  events: StorageEvents,
 ): DataDirOptions {
   const { id, bootstrapId, peers, listen: address, random, build, tls } = settings;
   const open = options.environment?.openStorage ?? openStorage;
@@ -156,7 +162,7 @@ export function dataDirOptionsOf(
     // directory that was restored from an older copy.
     trackIncarnations: address !== '',
     repair: address !== '', // accept a corrupt log, because peers can resend the lost entries
-    onProgress,
+    onProgress: () => void events.emit('progress'),
   };
   return {
     id,
@@ -274,6 +280,9 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     network,
     build,
     users: resolveUserOptions(options),
+    logger: tcpOptions.logger,
+    tuning: { ...STORAGE_DEFAULTS, ...withoutUndefined(options.storage ?? {}) },
+    inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
   };
 }
 

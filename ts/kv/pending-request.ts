@@ -1,8 +1,9 @@
+// A request from its arrival to its response, and the two bounds on its wait: a budget and a deadline.
 import { EraftError, type ErrorCode } from '../base/errors.js';
+import { NumberMap } from '../base/number-map.js';
 import { encodeError } from '../proto/connection-frames.js';
 import { FRAME } from '../proto/frame.js';
 import type { FairShare } from './auth/quota.js';
-import type { RequestBudget } from './request-budget.js';
 import type { Requester, ResponseSink } from './requester.js';
 
 /**
@@ -10,6 +11,13 @@ import type { Requester, ResponseSink } from './requester.js';
  * it may take effect even if it fails.
  */
 export type DispatchState = 'queued' | 'dispatched';
+
+/** The node on which a request is pending. */
+export interface Rejector {
+  countRejection(code: ErrorCode): void;
+  /** Returns an ERAFT_NOT_LEADER error that names the group's leader, if it is known. */
+  notLeaderError(group: number): EraftError;
+}
 
 /**
  * A request that awaits its response. It receives exactly one response, or none if the requester has disconnected.
@@ -56,13 +64,15 @@ export class PendingRequest {
   isTxnStep = false;
   /** True for a proposed write with a range deletion, which can take long to execute. */
   deletesRange = false;
+  readonly #rejector: Rejector;
   #hasReplied = false;
   #budget: RequestBudget | null = null;
   #chargedBytes = 0;
 
-  constructor(requester: Requester, kind: number, group: number, requestId: number, deadline: number) {
-    this.requester = requester;
-    this.fairShare = requester.caller?.fairShare;
+  constructor(rejector: Rejector, from: Requester, kind: number, group: number, requestId: number, deadline: number) {
+    this.#rejector = rejector;
+    this.requester = from;
+    this.fairShare = from.caller?.fairShare;
     this.kind = kind;
     this.group = group;
     this.requestId = requestId;
@@ -141,23 +151,29 @@ export class PendingRequest {
     if (this.requester.alive) this.requester.reply(frame);
   }
 
+  /** Responds with an error that the metrics do not count as a rejection. */
   fail(error: EraftError): void {
     if (this.#hasReplied) return;
     this.reply(encodeError(error, this.group, this.requestId));
   }
 
-  /**
-   * Fails the request because its deadline has passed.
-   *
-   * @param noLeaderReason - Explains why the group has no leader, if that is the case.
-   * @returns The error code, or null if the request already had a response.
-   */
-  expire(noLeaderReason?: string): ErrorCode | null {
-    if (this.#hasReplied) return null;
+  /** Responds with an error, and counts it. A lock conflict is retried, so it does not count. */
+  reject(error: EraftError): void {
+    if (error.code !== 'ERAFT_KEY_LOCKED') this.#rejector.countRejection(error.code);
+    this.fail(error);
+  }
+
+  /** Responds with ERAFT_NOT_LEADER: the request had no effect. */
+  rejectNotLeader(): void {
+    this.reject(this.#rejector.notLeaderError(this.group));
+  }
+
+  /** Responds with a timeout. `noLeaderReason` explains why the group has no leader, if that is the case. */
+  expire(noLeaderReason?: string): void {
+    if (this.#hasReplied) return;
     const code = this.#timeoutCode();
     const reason = typeof this.timeoutReason === 'function' ? this.timeoutReason() : this.timeoutReason;
-    this.fail(new EraftError(code, reason ?? noLeaderReason ?? TIMEOUT_MESSAGES[code]));
-    return code;
+    this.reject(new EraftError(code, reason ?? noLeaderReason ?? TIMEOUT_MESSAGES[code]));
   }
 
   #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
@@ -179,6 +195,81 @@ const TIMEOUT_MESSAGES = {
   ERAFT_READ_TIMEOUT: 'the leader did not respond in time',
   ERAFT_UNAVAILABLE: 'the write timed out before it reached the leader',
 } as const;
+
+/** Converts an exception from a request handler into the error that is sent to the client. */
+export function asEraftError(error: unknown): EraftError {
+  if (EraftError.is(error)) return error;
+  const message = error instanceof Error ? error.message : String(error);
+  return new EraftError('ERAFT_FAILED', message, { cause: error, outcome: 'not-applied' });
+}
+
+/** The shard and the user on whose behalf a request uses a budget. */
+export interface BudgetUser {
+  readonly group: number;
+  readonly fairShare: FairShare | undefined;
+}
+
+interface Usage {
+  frames: number;
+  bytes: number;
+}
+
+/** The fraction of a budget that a group may use even if other groups have exhausted it. */
+const GROUP_MINIMUM = 1 / 16;
+/** Together, these minimums may raise the usage to this multiple of the limits. */
+const OVERDRAFT_MAX = 1.25;
+
+/**
+ * Limits the number and the total size of some class of pending requests. All shards and users of a node share a
+ * budget, but none of them can starve the others: a stalled shard can fill the budget, but the other shards keep a
+ * minimum, and a user gets at most its `FairShare`.
+ */
+export class RequestBudget {
+  readonly framesMax: number;
+  readonly bytesMax: number;
+  /** The number of requests that are charged to this budget. Each request arrives as one frame. */
+  frames = 0;
+  bytes = 0;
+  readonly #usageByGroup = new NumberMap<Usage>();
+  /** The map keys under which a `FairShare` counts its user's frames and bytes in this budget. */
+  readonly #pools = { frames: {}, bytes: {} };
+
+  constructor(framesMax: number, bytesMax: number) {
+    this.framesMax = framesMax;
+    this.bytesMax = bytesMax;
+  }
+
+  hasCapacityFor({ group, fairShare }: BudgetUser, bytes: number): boolean {
+    // The more a user already holds, the more of the budget it must leave free for other users: its reserve.
+    const requiredFrames = this.frames + 1 + (fairShare?.requiredReserve(this.#pools.frames) ?? 0);
+    const requiredBytes = this.bytes + bytes + (fairShare?.requiredReserve(this.#pools.bytes) ?? 0);
+    if (this.#fits(requiredFrames, requiredBytes, 1)) return true;
+    const usage = this.#usageByGroup.get(group) ?? { frames: 0, bytes: 0 };
+    return (
+      this.#fits(usage.frames + 1, usage.bytes + bytes, GROUP_MINIMUM) &&
+      this.#fits(requiredFrames, requiredBytes, OVERDRAFT_MAX)
+    );
+  }
+
+  /** Charges a request if `frames` and `bytes` are positive, and releases it if they are negative. */
+  adjust({ group, fairShare }: BudgetUser, frames: number, bytes: number): void {
+    this.frames += frames;
+    this.bytes += bytes;
+    fairShare?.adjustUsage(this.#pools.frames, frames);
+    fairShare?.adjustUsage(this.#pools.bytes, bytes);
+    const usage = this.#usageByGroup.get(group);
+    if (usage === undefined) this.#usageByGroup.add(group, { frames, bytes });
+    else if (usage.frames + frames === 0) this.#usageByGroup.remove(group);
+    else {
+      usage.frames += frames;
+      usage.bytes += bytes;
+    }
+  }
+
+  #fits(frames: number, bytes: number, fraction: number): boolean {
+    return frames <= fraction * this.framesMax && bytes <= fraction * this.bytesMax;
+  }
+}
 
 // The time span of one slot of `DeadlineWheel`, and the number of slots.
 const SLOT_MS = 32;

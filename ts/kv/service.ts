@@ -7,11 +7,9 @@
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
 // elections to ts/multiraft. This module may import ts/multiraft and the layers below it.
 //
-// kv-node.ts builds a whole node from storage, network, `MultiRaft` and this service, whose parts assembly.ts creates.
-// All other files know the Raft layer only through `ReplicaHandle` and `ClusterView`. shard-requests.ts shows the path
-// of a write or a read. shard.ts holds the request state of one group, and local-shards.ts the state that all groups
-// share. The node sends its own requests through internal-client.ts, and raft-events.ts receives the Raft layer's
-// events.
+// kv-node.ts builds a whole node from storage, network, `MultiRaft` and this service. All other files know the Raft
+// layer only through `ReplicaHandle` and `ClusterView`. local-shards.ts shows the path of a write or a read, and
+// shard.ts holds the request state of one group. The node sends its own requests through internal-client.ts.
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
@@ -23,52 +21,99 @@
 // - ts/kv/admin: membership and shard placement requests.
 // - ts/kv/backup: backups and compaction requests.
 // - ts/kv/status: status and metrics.
-import type { Bytes } from '../base/bytes.js';
-import type { EraftError } from '../base/errors.js';
-import type { ClusterView } from '../multiraft/cluster-view.js';
-import type { WallClocks } from '../multiraft/peers/wall-clocks.js';
+import type { EventEmitter } from 'node:events';
+import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
+import { type Clock, withErrorHandler } from '../base/clock.js';
+import { ERRORS, EraftError } from '../base/errors.js';
+import { emitSafely } from '../base/user-callbacks.js';
+import type { ClusterView, TurnRequests } from '../multiraft/cluster-view.js';
+import type { MultiRaftService } from '../multiraft/dependencies.js';
+import type { MultiRaft } from '../multiraft/multi-raft.js';
+import type { NodeLimits } from '../multiraft/options.js';
+import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
+import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
+import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
+import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodeShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
+import type { GroupRange, Storage } from '../storage/index.js';
+import type { TlsContext } from '../tls/tls.js';
+import type { JoinRequest, Network } from '../transport/network.js';
+import { Autopilot } from './admin/autopilot.js';
+import { MembershipHandler } from './admin/membership-handler.js';
+import { PlacementHandler } from './admin/placement-handler.js';
 import type { AccessControl } from './auth/access-control.js';
-import type { BackupSource } from './backup/backup-source.js';
-import type { SnapshotHandler } from './backup/snapshot-handler.js';
-import type { LocalShards } from './local-shards.js';
-import type { RaftEvents } from './raft-events.js';
-import type { CachedReads, CachedValue } from './reads/cached-reads.js';
+import { handleJoinRequest } from './auth/join.js';
+import { UserHandler } from './auth/user-handler.js';
+import { UserStore } from './auth/user-store.js';
+import { BackupHandler } from './backup/backup-handler.js';
+import { BackupSource } from './backup/backup-source.js';
+import { CompactionHandler } from './backup/compaction-handler.js';
+import { SnapshotHandler } from './backup/snapshot-handler.js';
+import { clusterKindOf } from './bootstrap-id.js';
+import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
+import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
+import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
+import { KeyExpiry } from './expiry.js';
+import { InternalClient } from './internal-client.js';
+import { LocalShards } from './local-shards.js';
+import type { NodeSettings } from './node-options.js';
+import { type PendingRequest, RequestBudget } from './pending-request.js';
+import { CachedReads, type CachedValue } from './reads/cached-reads.js';
+import { ReadExecutor } from './reads/read-executor.js';
+import { ReadQueue } from './reads/read-queue.js';
+import type { ReadSnapshotTracker } from './reads/read-snapshots.js';
+import { RevisionWaits } from './reads/revision-waits.js';
+import { ScanHandler } from './reads/scan-handler.js';
 import type { Requester } from './requester.js';
-import type { Forwarder } from './routing/forwarder.js';
-import type { HandshakeHandler } from './routing/handshake.js';
-import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
+import { Forwarder } from './routing/forwarder.js';
+import { HandshakeHandler } from './routing/handshake.js';
+import { LeaderDispatcher } from './routing/leader-dispatcher.js';
 import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
-import type { LeaderTracker } from './routing/leader-tracker.js';
-import type { Router } from './routing/router.js';
-import type { Gauges } from './status/metrics.js';
-import type { Readiness } from './status/readiness.js';
-import type { ClusterStatus, NodeStatus } from './status/status.js';
-import type { StatusCollector } from './status/status-collector.js';
+import { LeaderTracker } from './routing/leader-tracker.js';
+import { PeerRequesters } from './routing/peer-requesters.js';
+import { Router } from './routing/router.js';
+import { Shard } from './shard.js';
+import { SizeSplitCheck } from './split/by-size.js';
+import { LoadMeter } from './split/load-meter.js';
+import { ShardSplitMonitor } from './split/shard-monitor.js';
+import { AutoSplitter } from './split/splitter.js';
+import type { Counters, Gauges } from './status/metrics.js';
+import { Readiness } from './status/readiness.js';
+import { type ClusterStatus, type NodeRole, type NodeStatus, roleOf } from './status/status.js';
+import { StatusCollector } from './status/status-collector.js';
+import type { VitalSigns } from './status/vital-signs.js';
+import { StepSender } from './txn/steps.js';
+import { Transactions } from './txn/transactions.js';
+import { ChangeFeed } from './watch/change-feed.js';
+import { ResultDispatcher, WritePipeline } from './write-pipeline.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
-interface KvServiceDeps {
-  readonly cluster: ClusterView;
-  readonly wallClocks: WallClocks;
-  readonly router: Router;
-  readonly forwarder: Forwarder;
-  readonly dispatcher: LeaderDispatcher;
-  readonly leaders: LeaderTracker;
-  readonly localShards: LocalShards;
-  readonly cachedReads: CachedReads;
-  readonly handshakes: HandshakeHandler;
-  readonly snapshots: SnapshotHandler;
-  readonly backupSource: BackupSource;
-  readonly statusCollector: StatusCollector;
-  readonly readiness: Readiness;
-  readonly advertiseClientAddress: (address: string) => void;
-  readonly access: AccessControl;
-  readonly raftEvents: RaftEvents;
+export interface KvNodeEvents {
+  /** The leader's node id or client address has changed. */
+  leader: [leader: LeaderHint];
+  state: [role: NodeRole, term: number];
+  failed: [error: EraftError];
 }
 
-/** What a node offers to its *listeners* (the WebSocket, HTTP, Redis and IPC servers) and to in-process clients. */
-export class KvService {
+interface KvServiceDeps {
+  readonly multiRaft: MultiRaft;
+  readonly storage: Storage;
+  readonly network: Network;
+  readonly counters: Counters;
+  readonly events: EventEmitter<KvNodeEvents>;
+  /** The TLS configurations of all ports on which the node listens. */
+  readonly certificates: ReadonlySet<TlsContext>;
+  /** Measures this machine's health for the node's status. Undefined in the simulator. */
+  readonly vitals: VitalSigns | undefined;
+}
+
+/**
+ * Creates and owns the parts that handle requests, and gives each of them only what it uses. *Listeners* (the
+ * WebSocket, HTTP, Redis and IPC servers) and in-process clients call it from above, and the Raft layer from below.
+ */
+export class KvService implements MultiRaftService {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
@@ -76,13 +121,147 @@ export class KvService {
   readonly snapshots: SnapshotHandler;
   readonly cachedReads: CachedReads;
   readonly #deps: KvServiceDeps;
+  readonly #settings: NodeSettings;
+  readonly #cluster: ClusterView;
+  readonly #clock: Clock;
+  readonly #budgets: ReturnType<typeof createBudgets>;
+  readonly #leaders: LeaderTracker;
+  readonly #forwarder: Forwarder;
+  readonly #router: Router;
+  readonly #client: InternalClient;
+  readonly #dispatcher: LeaderDispatcher;
+  readonly #handshakes: HandshakeHandler;
+  readonly #peerRequesters: PeerRequesters;
+  /** The shards that have a replica on this node, by group. */
+  readonly #shards = new Map<number, Shard>();
+  readonly #results: ResultDispatcher;
+  readonly #readExecutor: ReadExecutor;
+  readonly #readSnapshots: ReadSnapshotTracker;
+  readonly #snapshotParticipant: SnapshotParticipant;
+  readonly #crossShardSnapshots: CrossShardSnapshotHandler;
+  readonly #localShards: LocalShards;
+  readonly #backupSource: BackupSource;
+  readonly #placement: PlacementHandler;
+  readonly #statusCollector: StatusCollector;
+  readonly #readiness: Readiness;
+  /** The parts that have periodic work, in the order in which they do it. */
+  readonly #tickers: readonly { tick(now: number): void }[];
 
-  constructor(deps: KvServiceDeps) {
+  /** Creates each part after those that it uses. The router gets its handlers last, because they send through it. */
+  constructor(deps: KvServiceDeps, settings: NodeSettings) {
+    const { multiRaft, storage, network, counters } = deps;
+    const { random, logger, limits, tls, inflightBatchesMax } = settings;
+    const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.tuning;
+    const { stateMachine } = storage;
+    const { cluster, tags, bufferPool, wallClocks } = multiRaft;
+    const turns: TurnRequests = multiRaft;
+    // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
+    // therefore stops the node in an orderly way.
+    const clock = withErrorHandler(settings.clock, (error) => multiRaft.fail(error));
+    this.nodeId = cluster.nodeId;
     this.#deps = deps;
-    this.nodeId = deps.cluster.nodeId;
-    this.access = deps.access;
-    this.snapshots = deps.snapshots;
-    this.cachedReads = deps.cachedReads;
+    this.#settings = settings;
+    this.#cluster = cluster;
+    this.#clock = clock;
+    this.#budgets = createBudgets(limits);
+
+    // ---- Routing
+    const leaders = new LeaderTracker({ cluster, network, clock, counters });
+    const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, counters });
+    const router = new Router({ cluster, clock, counters, leaders, forwarder });
+    const client = new InternalClient(router);
+    const { leaderWaitBudget, parkedBudget } = this.#budgets;
+    const dispatcher = new LeaderDispatcher({ cluster, network, router, forwarder, leaders, leaderWaitBudget });
+    this.#leaders = leaders;
+    this.#forwarder = forwarder;
+    this.#router = router;
+    this.#client = client;
+    this.#dispatcher = dispatcher;
+    this.#handshakes = new HandshakeHandler({ cluster, clock, router, leaders, inflightBatchesMax });
+
+    // ---- Shards
+    const shards = this.#shards;
+    const results = new ResultDispatcher(stateMachine);
+    const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedBudget);
+    const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
+    const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
+    const participant = new SnapshotParticipant(cluster, client, stateMachine, clock, () => turns.requestTurn());
+    const coordinator = new SnapshotCoordinator(cluster, client, participant, clock, random);
+    const crossShardSnapshots = new CrossShardSnapshotHandler({
+      cluster,
+      coordinator,
+      participant,
+      forwarder,
+      shards,
+      clock,
+      readSnapshotsMax,
+      readSnapshotIdleMs,
+    });
+    this.#results = results;
+    this.#readExecutor = readExecutor;
+    this.#readSnapshots = scans.readSnapshots;
+    this.#snapshotParticipant = participant;
+    this.#crossShardSnapshots = crossShardSnapshots;
+    this.#localShards = new LocalShards({
+      cluster,
+      dispatcher,
+      shards,
+      results,
+      readExecutor,
+      scans,
+      crossShardSnapshots,
+    });
+    this.#peerRequesters = new PeerRequesters({ network, turns, onCapacity: () => readExecutor.resume() });
+    this.cachedReads = new CachedReads({ cluster, stateMachine, counters }, shards);
+    const splitter = this.#createSplitter();
+
+    // ---- Administration
+    const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
+    const users = new UserHandler(
+      { cluster, wallClocks, stateMachine, clock, logger, client, userStore },
+      settings.users,
+    );
+    this.access = users.access;
+    this.snapshots = new SnapshotHandler(multiRaft);
+    const backupDeps = { cluster, stateMachine, clock, random, client, userStore };
+    this.#backupSource = new BackupSource(backupDeps, this.snapshots, coordinator);
+    const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
+    const compactions = new CompactionHandler({ cluster, clock, client, snapshots: this.snapshots });
+    this.#placement = new PlacementHandler(
+      { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher },
+      multiRaft.shardMap,
+      segmentBytes,
+      (command) => multiRaft.sendPlacementCommand(command),
+    );
+    const { bootstrapId } = storage.identity;
+    const members = new MembershipHandler({ cluster, network, tls, clock, dispatcher }, this.#placement, bootstrapId);
+    const autopilot = new Autopilot({ cluster, network, clock, logger, limits }, this.#placement);
+    this.#statusCollector = this.#createStatusCollector(splitter);
+    this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
+
+    this.#tickers = [
+      backups,
+      crossShardSnapshots,
+      compactions,
+      router,
+      leaders,
+      this.#readiness,
+      forwarder,
+      this.#handshakes,
+      this.#readSnapshots,
+      dispatcher,
+      this.#placement,
+      autopilot,
+      splitter,
+      users,
+    ];
+    this.#registerHandlers(users, members, backups, compactions);
+    let lastLeader = this.leader;
+    this.onLeaderChange((leader) => {
+      if (leader === lastLeader) return;
+      lastLeader = leader;
+      emitSafely(deps.events, 'leader', leader);
+    });
   }
 
   // ---- Requests
@@ -92,18 +271,18 @@ export class KvService {
    * a later event-loop turn. An invalid frame causes an error response, not an exception.
    */
   handle(frame: Uint8Array, requester: Requester): void {
-    this.#deps.router.handle(frame, requester);
+    this.#router.handle(frame, requester);
   }
 
   /** Reads a key synchronously from memory. Returns undefined if the key does not exist, and null on a cache miss. */
   getCached(key: Bytes): CachedValue {
-    this.#deps.router.assertOpen();
+    this.#router.assertOpen();
     return this.cachedReads.getCached(key);
   }
 
   /** Resumes the reads that were paused by backpressure. Call it when a connection can accept more response bytes. */
   resumeReads(): void {
-    this.#deps.localShards.resumeReads();
+    this.#readExecutor.resume();
   }
 
   /**
@@ -112,7 +291,7 @@ export class KvService {
    * @param shouldRetry - Called while a leader is unavailable, to decide whether to try again.
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
-    return this.#deps.backupSource.streamAll(shouldRetry);
+    return this.#backupSource.streamAll(shouldRetry);
   }
 
   /**
@@ -120,40 +299,49 @@ export class KvService {
    * may have been applied.
    */
   close(makeError: (inDoubt: boolean) => EraftError): void {
-    this.#deps.raftEvents.close(makeError);
+    if (this.#router.isClosed) return;
+    this.#router.close(makeError);
+    this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
+    // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
+    // proposed, and so are not in doubt.
+    for (const shard of this.#shards.values()) shard.failAll(makeError);
+    this.#router.failAll(makeError);
+    const { code, message } = makeError(/* inDoubt */ false);
+    // `tags` holds the callbacks that still wait for the storage engine. They receive the error's numeric code.
+    this.#deps.multiRaft.tags.failAll(ERRORS[code].wire, message);
   }
 
   // ---- Cluster state and status
 
   /** True once the node has closed or failed. */
   get isStopped(): boolean {
-    return this.#deps.router.isClosed;
+    return this.#router.isClosed;
   }
 
   /**
    * Empty until the cluster has formed, which means that the log entry that carries the cluster id has been applied.
    */
   get clusterId(): string {
-    return this.#deps.cluster.membership.clusterId;
+    return this.#cluster.membership.clusterId;
   }
 
   /** The leader of the meta group. */
   get leader(): LeaderHint {
-    return this.#deps.leaders.metaGroupHints.leader;
+    return this.#leaders.metaGroupHints.leader;
   }
 
   /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
   get canReachLeader(): boolean {
-    return this.#deps.leaders.canReachAnyLeader;
+    return this.#leaders.canReachAnyLeader;
   }
 
   /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */
   get notReadyReason(): string | undefined {
-    return this.#deps.readiness.check();
+    return this.#readiness.check();
   }
 
   get shardCount(): number {
-    return this.#deps.cluster.shardMap.shards.length;
+    return this.#cluster.shardMap.shards.length;
   }
 
   /**
@@ -161,18 +349,19 @@ export class KvService {
    * in its cluster, but has not heard the clock of any other.
    */
   unixMs(): number | undefined {
-    const { wallClocks, cluster } = this.#deps;
+    const { wallClocks, cluster } = this.#deps.multiRaft;
     return wallClocks.knowsAnyPeer || cluster.membership.ids.length === 1 ? wallClocks.now().earliest : undefined;
   }
 
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
   isShardLeaderless(key: Bytes): boolean {
-    return this.#deps.leaders.isShardLeaderless(key);
+    const { shardMap } = this.#cluster;
+    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */
   get endpoints(): string {
-    return this.#deps.leaders.metaGroupHints.endpoints;
+    return this.#leaders.metaGroupHints.endpoints;
   }
 
   /**
@@ -180,13 +369,13 @@ export class KvService {
    * no clients.
    */
   advertise(address: string): void {
-    this.#deps.advertiseClientAddress(address);
-    this.#deps.leaders.refreshAddresses();
+    this.#deps.multiRaft.advertiseClientAddress(address);
+    this.#leaders.refreshAddresses();
   }
 
   /** Sets a function whose result is merged into this node's status. */
   setExtraStatusFields(fields: () => object): void {
-    this.#deps.statusCollector.extraFields = fields;
+    this.#statusCollector.extraFields = fields;
   }
 
   /**
@@ -194,31 +383,31 @@ export class KvService {
    * unsubscribes.
    */
   onLeaderChange(listener: LeaderListener): () => void {
-    return this.#deps.leaders.metaGroupHints.subscribe(listener);
+    return this.#leaders.metaGroupHints.subscribe(listener);
   }
 
   /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
   onLeaderReachability(listener: () => void): () => void {
-    return this.#deps.leaders.subscribe(listener);
+    return this.#leaders.subscribe(listener);
   }
 
   /** Explains why the meta group has no leader, for use in timeout errors. */
   get noLeaderReason(): string {
-    return this.#deps.leaders.noLeaderReason;
+    return this.#leaders.noLeaderReason;
   }
 
   /** Calls `callback` once the cluster has an id, or immediately if it already has one. */
   whenFormed(callback: () => void): void {
-    this.#deps.handshakes.whenFormed(callback);
+    this.#handshakes.whenFormed(callback);
   }
 
   /** This node's Raft role in the meta group, or a state such as 'removed' if it does not participate. */
-  get role(): NodeStatus['role'] {
-    return this.#deps.statusCollector.role;
+  get role(): NodeRole {
+    return roleOf(this.#cluster);
   }
 
   status(): NodeStatus {
-    return this.#deps.statusCollector.localStatus();
+    return this.#statusCollector.localStatus();
   }
 
   /**
@@ -226,23 +415,250 @@ export class KvService {
    * unreachable. Never rejects.
    */
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus> {
-    return this.#deps.statusCollector.clusterStatus(timeoutMs);
+    return this.#statusCollector.clusterStatus(timeoutMs);
   }
 
   /**
    * Returns only the `nodes` of the cluster status. This is much cheaper than `clusterStatus` if there are many shards.
    */
   nodeStatuses(): Promise<readonly NodeStatus[]> {
-    return this.#deps.statusCollector.nodeStatuses();
+    return this.#statusCollector.nodeStatuses();
   }
 
   /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
-    const { localShards, dispatcher, forwarder } = this.#deps;
+    const { proposalBudget, txnStepBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
     return {
-      ...localShards.gauges,
-      framesWaitingForLeader: dispatcher.queuedCount,
-      forwardsPending: forwarder.pendingCount,
+      proposalsInFlight: proposalBudget.frames,
+      txnStepsInFlight: txnStepBudget.frames,
+      readsWaiting: readBudget.frames + parkedBudget.frames,
+      watchers: watcherBudget.frames,
+      framesWaitingForLeader: this.#budgets.leaderWaitBudget.frames,
+      forwardsPending: this.#forwarder.pendingCount,
     };
   }
+
+  // ---- Events of the Raft layer, which `MultiRaftService` documents
+
+  onReplicaAdded(replica: ReplicaHandle): ReplicaListener {
+    const shard = this.#shards.get(replica.groupId) ?? this.#createShard(replica);
+    this.#shards.set(replica.groupId, shard);
+    return shard;
+  }
+
+  onReplicaRemoved({ groupId }: ReplicaHandle): void {
+    const shard = this.#shards.get(groupId);
+    this.#shards.delete(groupId);
+    this.#leaders.untrack(groupId);
+    shard?.onRemoved();
+  }
+
+  beforeTurn(): void {
+    this.#placement.beforeTurn();
+    this.#localShards.beforeTurn();
+  }
+
+  afterApply(): boolean {
+    this.#handshakes.tick();
+    const applyRequested = this.#snapshotParticipant.afterApply();
+    return this.#localShards.afterApply() || applyRequested || this.#handshakes.applyNowIfNotFormed();
+  }
+
+  onRoleChange(replica: ReplicaHandle): void {
+    const shard = this.#shards.get(replica.groupId);
+    if (shard === undefined) return;
+    shard.onRoleChange();
+    this.#leaders.refreshHints(shard.replica);
+    if (replica.groupId === META_GROUP) {
+      if (replica.role !== 'leader') this.#placement.failAll(() => this.#leaders.metaGroupHints.notLeaderError());
+      emitSafely(this.#deps.events, 'state', this.role, replica.term);
+    }
+    // Peers that forward a scan will request its next pages from the new leader, so release the RocksDB snapshots that
+    // this node pinned for those scans.
+    if (replica.role !== 'leader') this.#readSnapshots.closeForwarded(replica.groupId);
+    this.#dispatcher.release(replica);
+  }
+
+  onTick(now: number): void {
+    for (const ticker of this.#tickers) ticker.tick(now);
+    const { wallClocks } = this.#deps.multiRaft;
+    if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
+    this.#localShards.tick();
+  }
+
+  onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
+    if (kind === PEER_FRAME.forwardReply) {
+      this.#forwarder.onResponse(peer, head, frame);
+      return;
+    }
+    const { requestId: forwardId, deadlineMs, relayTo } = decodeForward(head);
+    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs, relayTo);
+  }
+
+  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
+    handleJoinRequest(this.access, this.#router, frame, connection);
+  }
+
+  onConnected(id: ReplicaId, connected: boolean): void {
+    if (!connected) {
+      this.#forwarder.onDisconnected(id);
+      this.#peerRequesters.onDisconnected(id);
+    }
+    for (const shard of this.#shards.values()) {
+      this.#leaders.refreshHints(shard.replica);
+      if (connected && id === shard.leaderHints.leader.id) this.#dispatcher.release(shard.replica);
+    }
+  }
+
+  onFailed(error: EraftError): void {
+    const message = error.message;
+    const makeError = (inDoubt: boolean) =>
+      new EraftError('ERAFT_FAILED', message, { cause: error, outcome: inDoubt ? 'unknown' : 'not-applied' });
+    this.close(makeError);
+    emitSafely(this.#deps.events, 'failed', error);
+  }
+
+  // ---- Construction
+
+  #registerHandlers(
+    users: UserHandler,
+    members: MembershipHandler,
+    backups: BackupHandler,
+    compactions: CompactionHandler,
+  ): void {
+    const { shardMap } = this.#cluster;
+    const router = this.#router;
+    const shards = this.#localShards;
+    router.register(FRAME.write, (frame, pending) => shards.write(frame, pending));
+    router.register(FRAME.read, (frame, pending) => shards.read(frame, pending));
+    router.register(FRAME.scan, (frame, pending) => shards.scan(frame, pending));
+    router.register(FRAME.closeReadSnapshot, (frame, pending) => shards.closeReadSnapshot(frame, pending));
+    router.register(FRAME.watch, (frame, pending) => shards.watch(frame, pending));
+    router.register(FRAME.crossShardSnapshot, (frame, pending) => shards.crossShardSnapshot(frame, pending));
+    router.register(FRAME.consistency, (frame, pending) => this.#checkConsistency(frame, pending));
+    router.register(FRAME.hello, (frame, pending) => this.#handshakes.handle(frameBody(frame), pending));
+    router.register(FRAME.users, (frame, pending) => users.handle(frameBody(frame), pending));
+    router.register(FRAME.members, (frame, pending) => members.handle(frame, pending));
+    router.register(FRAME.placement, (frame, pending) => this.#placement.handle(frame, pending));
+    router.register(FRAME.backup, (frame, pending) => backups.handle(frame, pending));
+    router.register(FRAME.compact, (frame, pending) => compactions.handle(frame, pending));
+    router.register(FRAME.status, (_, pending) => this.#statusCollector.handle(pending));
+    router.register(FRAME.shards, (_, pending) =>
+      pending.reply(encodeShardMap(shardMap.map, pending.group, pending.requestId)),
+    );
+  }
+
+  /** Starts or polls a consistency check, or the rebuild of a replica. */
+  #checkConsistency(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#localShards.leaderOrForward(frame, pending) === undefined) return;
+    const { multiRaft } = this.#deps;
+    const replica = multiRaft.find(pending.group);
+    if (replica === undefined) throw this.#leaders.notLeaderError(pending.group);
+    const reply = multiRaft.consistencyChecker.poll(replica, decodeConsistencyRequest(frameBody(frame)));
+    pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
+  }
+
+  #createShard(replica: ReplicaHandle): Shard {
+    const { multiRaft, storage, network, counters } = this.#deps;
+    const { cluster, tags, bufferPool, wallClocks } = multiRaft;
+    const { log, stateMachine } = storage;
+    const { random, limits } = this.#settings;
+    const { proposalBudget, txnStepBudget, lockWaitBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
+    const { activeReads } = this.#localShards;
+    const clock = this.#clock;
+    const client = this.#client;
+    const executor = this.#readExecutor;
+    const meter = new LoadMeter(random);
+    const writes = new WritePipeline({ log, clock, counters, proposalBudget, txnStepBudget }, replica, meter);
+    const transactions = new Transactions({
+      replica,
+      writes,
+      stateMachine,
+      steps: new StepSender(client, cluster),
+      lockWaitBudget,
+      clock,
+      random,
+      unixMs: () => wallClocks.now().earliest,
+      router: this.#router,
+    });
+    const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
+    const revisionWaits = new RevisionWaits({ cluster, stateMachine, client }, replica, parkedBudget);
+    const reads = new ReadQueue(
+      {
+        cluster,
+        bufferPool,
+        log,
+        stateMachine,
+        counters,
+        executor,
+        readBudget,
+        activeReads,
+        revisionWaits,
+        expiry,
+        meter,
+      },
+      replica,
+    );
+    const feedDeps = { cluster, turns: multiRaft, tags, bufferPool, stateMachine, network, clock, limits, client };
+    const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
+    const leaderHints = this.#leaders.track(replica);
+    const dispatcher = this.#dispatcher;
+    return new Shard(
+      { writes, reads, transactions, leaderHints, meter, expiry, dispatcher, results: this.#results, createChangeFeed },
+      replica,
+    );
+  }
+
+  #createSplitter(): AutoSplitter {
+    const { multiRaft, storage } = this.#deps;
+    const { cluster, tags } = multiRaft;
+    const { stateMachine, identity } = storage;
+    const { logger, limits } = this.#settings;
+    const clock = this.#clock;
+    const createSizeCheck = (group: number, meter: LoadMeter, limitBytes: number) =>
+      new SizeSplitCheck({ turns: multiRaft, tags, stateMachine, clock }, group, meter, limitBytes);
+    const createMonitor = (shard: Shard, range: GroupRange) =>
+      new ShardSplitMonitor({ cluster, clock, limits, client: this.#client, createSizeCheck }, shard, range);
+    // A cluster that runs an application's own state machine is never split, because each node needs all commands.
+    const splittableShards = clusterKindOf(identity.bootstrapId) === 'stateMachine' ? new Map() : this.#shards;
+    return new AutoSplitter({ stateMachine, clock, logger, limits, createMonitor }, splittableShards);
+  }
+
+  #createStatusCollector(splitter: AutoSplitter): StatusCollector {
+    const { multiRaft, storage, network, certificates, vitals } = this.#deps;
+    return new StatusCollector({
+      cluster: this.#cluster,
+      stateMachine: storage.stateMachine,
+      network,
+      clock: this.#clock,
+      client: this.#client,
+      certificates,
+      vitals,
+      hasAuth: this.#settings.users.auth,
+      latestSnapshot: () => multiRaft.snapshots.latest,
+      consistencyStatus: () => multiRaft.consistencyChecker.status,
+      shardProblems: () => ({
+        blockedSplits: splitter.blockedSplits,
+        blockedTransactions: this.#localShards.blockedTransactions,
+      }),
+    });
+  }
+}
+
+/** Each budget limits the number and total size of one class of pending requests, over all shards. */
+function createBudgets(limits: NodeLimits) {
+  return {
+    leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
+    proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+    // Steps of the two-phase commit are only counted, because the client requests that cause them are already limited.
+    // In a shared budget, the writes that wait for a transaction's locks could block the steps that release them.
+    txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
+    // For requests that wait on keys which a cross-shard transaction has locked.
+    lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+    readBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
+    // A read is *parked* while it waits for its shard to reach a requested revision, or for its client to consume
+    // earlier responses. Such reads must not crowd out others.
+    parkedBudget: new RequestBudget(limits.readFramesMax, limits.readBytesMax),
+    watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
+  };
 }

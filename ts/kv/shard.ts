@@ -14,9 +14,13 @@ import type { ResultDispatcher, WritePipeline } from './write-pipeline.js';
 const REPLICA_MOVED_MESSAGE =
   'the replica that was handling the write moved to another node. The write may have been applied';
 
-type ShardParts = Pick<Shard, 'replica' | 'writes' | 'reads' | 'transactions' | 'leaderHints' | 'meter' | 'expiry'>;
-
 interface ShardDeps {
+  readonly writes: WritePipeline;
+  readonly reads: ReadQueue;
+  readonly transactions: Transactions;
+  readonly leaderHints: LeaderHints;
+  readonly meter: LoadMeter;
+  readonly expiry: KeyExpiry;
   readonly dispatcher: LeaderDispatcher;
   readonly results: ResultDispatcher;
   readonly createChangeFeed: () => ChangeFeed;
@@ -41,15 +45,15 @@ export class Shard implements ReplicaListener {
   /** Serves watches. Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
-  constructor(deps: ShardDeps, parts: ShardParts) {
+  constructor(deps: ShardDeps, replica: ReplicaHandle) {
     this.#deps = deps;
-    this.replica = parts.replica;
-    this.writes = parts.writes;
-    this.reads = parts.reads;
-    this.transactions = parts.transactions;
-    this.leaderHints = parts.leaderHints;
-    this.meter = parts.meter;
-    this.expiry = parts.expiry;
+    this.replica = replica;
+    this.writes = deps.writes;
+    this.reads = deps.reads;
+    this.transactions = deps.transactions;
+    this.leaderHints = deps.leaderHints;
+    this.meter = deps.meter;
+    this.expiry = deps.expiry;
   }
 
   get changeFeed(): ChangeFeed {
@@ -79,8 +83,8 @@ export class Shard implements ReplicaListener {
     const requests = this.writes.takeRequests(record);
     this.writes.onProposed(index, term, record, requests);
     if (requests.some((pending) => pending.deletesRange)) this.reads.onRangeDeletionProposed(index);
-    this.transactions.onProposed(index, requests);
-    this.#deps.results.markWaiting(this.writes);
+    if (requests.some((pending) => pending.isTxnStep)) this.transactions.onProposed(index, requests);
+    this.#deps.results.markWaiting(this.replica.groupId, this.writes);
   }
 
   /**

@@ -6,24 +6,14 @@ import type { PendingRecord } from '../multiraft/log/proposals.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { COMMAND, hasCommandKind } from '../proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
-import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
-import { readU64 } from '../proto/table-reader.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { type LogStore, RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.js';
-import type { PendingRequest } from './pending-request.js';
-import type { RequestBudget } from './request-budget.js';
-import type { Rejections } from './routing/rejections.js';
+import { type LogStore, ResultCursor, type StateMachine } from '../storage/index.js';
+import type { PendingRequest, RequestBudget } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 import type { Counters } from './status/metrics.js';
 
-/** Finished proposals leave empty slots in `#proposed`. They are removed only if there are more than this. */
-const TRIM_SLOTS_MIN = 1024;
-const RESULT_PREFIX_BYTES = 8; // before each result: a u32 length and four zero bytes
 const RANGE_DELETION = [COMMAND.deleteRange];
-const INITIAL_BUFFER_BYTES = 256 * 1024;
-/** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
-const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
 /** A log entry that this replica proposed, and the requests that wait for its results. */
 interface ProposedEntry {
@@ -37,7 +27,6 @@ export interface WritePipelineDeps {
   readonly log: LogStore;
   readonly clock: Clock;
   readonly counters: Counters;
-  readonly rejections: Rejections;
   readonly proposalBudget: RequestBudget;
   readonly txnStepBudget: RequestBudget;
 }
@@ -56,8 +45,8 @@ export class WritePipeline {
   readonly #replica: ReplicaHandle;
   /** The requests whose batches the replica has not yet put into a log entry, oldest first. */
   readonly #unproposed: PendingRequest[] = [];
-  #proposed: (ProposedEntry | undefined)[] = [];
-  #head = 0; // the first pending slot of `#proposed`; earlier slots are trimmed periodically
+  /** The entries that wait for their results, oldest first. */
+  #proposed: ProposedEntry[] = [];
 
   constructor(deps: WritePipelineDeps, replica: ReplicaHandle, meter: LoadMeter) {
     this.#meter = meter;
@@ -70,11 +59,8 @@ export class WritePipeline {
    * the call.
    */
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
-    const commandCount = this.admit(
-      frame,
-      pending,
-      pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget,
-    );
+    const budget = pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget;
+    const commandCount = this.admit(frame, pending, budget);
     if (commandCount === 0) return false;
     pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
     this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
@@ -95,14 +81,14 @@ export class WritePipeline {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
     const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(budget, pending, frame);
     if (error !== null) {
-      this.#deps.rejections.reject(pending, error);
+      pending.reject(error);
       return 0;
     }
     // `verifyBatch` returns the number of commands, or a negated error code if the batch is invalid.
     const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commandCount <= 0) {
       const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
-      this.#deps.rejections.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
+      pending.reject(new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }
     pending.charge(budget, frame.length);
@@ -126,10 +112,9 @@ export class WritePipeline {
 
   onNotProposed(waiters: readonly PendingRequest[], reason: 'not-leader' | 'uncommitted-limit'): void {
     for (const pending of waiters) {
-      if (reason === 'not-leader') this.#deps.rejections.rejectNotLeader(pending);
+      if (reason === 'not-leader') pending.rejectNotLeader();
       else
-        this.#deps.rejections.reject(
-          pending,
+        pending.reject(
           new EraftError('ERAFT_OVERLOADED', 'too many writes are waiting to be committed by a quorum. Retry later'),
         );
     }
@@ -137,7 +122,7 @@ export class WritePipeline {
 
   /** True if a proposed entry is still waiting for its results. */
   get hasPendingProposals(): boolean {
-    return this.#head < this.#proposed.length;
+    return this.#proposed.length > 0;
   }
 
   /**
@@ -145,23 +130,17 @@ export class WritePipeline {
    * `from`, which stay in `#proposed` while another thread executes them.
    */
   wantsResults(from: number, to: number): boolean {
-    for (let i = this.#head; i < this.#proposed.length; i++) {
-      const { index } = this.#proposed[i] ?? { index: 0 };
-      if (index > from) return index <= to;
-    }
+    for (const { index } of this.#proposed) if (index > from) return index <= to;
     return false;
   }
 
-  /**
-   * Called when the entry (`index`, `term`) has been executed. From offset `start`, `buffer` holds one result for each
-   * of the entry's first `batchCount` batches.
-   */
-  onResults(index: number, term: number, buffer: Uint8Array, start: number, batchCount: number): void {
-    const proposed = this.#dequeue(index, term);
+  /** Called when the entry at which `results` stands has been executed. */
+  onResults(results: ResultCursor): void {
+    const proposed = this.#dequeue(results.index, results.term);
     if (proposed === undefined) return;
     // The results of a diverged replica may be wrong. The client's retry gets those that the next leader has stored.
     if (this.#replica.isDiverged) this.#rejectOutcomeUnknown(proposed);
-    else this.#respondToEntry(proposed, buffer, start, batchCount);
+    else this.#respondToEntry(proposed, results);
   }
 
   /**
@@ -174,32 +153,27 @@ export class WritePipeline {
     const { health, durableIndex } = replica.status();
     const willApplyUpToIndex = isUnhealthy(health) ? 0 : Math.min(replica.commitIndex, durableIndex);
     const kept: ProposedEntry[] = [];
-    for (let i = this.#head; i < this.#proposed.length; i++) {
-      const proposed = this.#proposed[i];
-      if (proposed === undefined) continue;
+    for (const proposed of this.#proposed) {
       const { index, term: proposalTerm } = proposed;
       if (isLeader && proposalTerm === term) kept.push(proposed);
       else if (index <= willApplyUpToIndex && replica.termAt(index) === proposalTerm) kept.push(proposed);
       else this.#rejectOutcomeUnknown(proposed);
     }
     this.#proposed = kept;
-    this.#head = 0;
   }
 
   /** Fails all pending writes. `inDoubt` is true for those that were proposed, and so may still be applied. */
   failAll(makeError: (inDoubt: boolean) => EraftError): void {
     for (const proposed of this.#proposed)
-      for (const pending of proposed?.waiters ?? []) pending.fail(makeError(/* inDoubt */ true));
+      for (const pending of proposed.waiters) pending.fail(makeError(/* inDoubt */ true));
     this.#proposed = [];
-    this.#head = 0;
     const abandoned = this.#unproposed.splice(this.#unproposed.length - this.#replica.abandonBatches());
     for (const pending of abandoned) pending.fail(makeError(/* inDoubt */ false));
   }
 
   #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {
     const message = 'leadership was lost while the write was in progress. The write may have been applied';
-    for (const pending of waiters)
-      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
+    for (const pending of waiters) pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
   }
 
   /**
@@ -207,49 +181,32 @@ export class WritePipeline {
    * overwritten proposals fail with an unknown outcome.
    */
   #dequeue(index: number, term: number): ProposedEntry | undefined {
-    let oldest = this.#proposed[this.#head];
+    let oldest = this.#proposed[0];
     while (oldest !== undefined && (oldest.index < index || (oldest.index === index && oldest.term !== term))) {
       this.#rejectOutcomeUnknown(oldest);
-      this.#proposed[this.#head++] = undefined;
-      oldest = this.#proposed[this.#head];
+      this.#proposed.shift();
+      oldest = this.#proposed[0];
     }
-    if (oldest === undefined || oldest.index !== index) return undefined;
-    this.#proposed[this.#head++] = undefined;
-    if (this.#head > TRIM_SLOTS_MIN && this.#head * 2 > this.#proposed.length) {
-      this.#proposed = this.#proposed.slice(this.#head);
-      this.#head = 0;
-    }
-    return oldest;
+    return oldest?.index === index ? this.#proposed.shift() : undefined;
   }
 
   /**
    * Sends each waiter its result. To avoid a copy, the reply's frame header is written into `buffer` directly in front
    * of the result. It overwrites the result's prefix and the bytes before it, which are no longer needed.
    */
-  #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batchCount: number): void {
+  #respondToEntry({ waiters, proposedAt }: ProposedEntry, results: ResultCursor): void {
+    const { buffer, batchCount } = results;
     if (batchCount > waiters.length) throw new Error(`${batchCount} results for ${waiters.length} batches`);
-    let offset = start;
-    let responseCount = 0;
     for (const pending of waiters) {
-      if (responseCount++ >= batchCount) {
+      if (!results.nextBatch()) {
         const message =
           'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
-        this.#deps.rejections.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
+        pending.reject(new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
-      const length = u32At(buffer, offset);
-      const resultOffset = offset + RESULT_PREFIX_BYTES;
-      writeFrameHeader(
-        buffer,
-        resultOffset - FRAME_HEADER_BYTES,
-        FRAME.writeReply,
-        pending.group,
-        pending.requestId,
-        /* deadlineMs */ 0,
-      );
-      pending.reply(buffer.subarray(resultOffset - FRAME_HEADER_BYTES, resultOffset + length));
-      // Results are padded to 8 bytes.
-      offset = resultOffset + Math.ceil(length / 8) * 8;
+      const start = results.batchStart - FRAME_HEADER_BYTES;
+      writeFrameHeader(buffer, start, FRAME.writeReply, pending.group, pending.requestId, /* deadlineMs */ 0);
+      pending.reply(buffer.subarray(start, results.batchEnd));
     }
     this.#deps.counters.commitSeconds.observe((this.#deps.clock.now() - proposedAt) / 1000);
   }
@@ -260,19 +217,16 @@ export class WritePipeline {
  * Passes each result to its group's `WritePipeline`, which responds to the clients.
  */
 export class ResultDispatcher {
-  readonly #stateMachine: StateMachine;
-  readonly #pipelineOf: (group: number) => WritePipeline | undefined;
-  readonly #pipelinesAwaitingResults = new Set<WritePipeline>();
-  #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
+  readonly #results: ResultCursor;
+  /** The pipelines whose proposals wait for results, by group. */
+  readonly #waiting = new Map<number, WritePipeline>();
 
-  constructor(stateMachine: StateMachine, pipelineOf: (group: number) => WritePipeline | undefined) {
-    this.#stateMachine = stateMachine;
-    this.#pipelineOf = pipelineOf;
+  constructor(stateMachine: StateMachine) {
+    this.#results = new ResultCursor(stateMachine);
   }
 
-  /** Registers the pipeline of a group that has proposals waiting for results. */
-  markWaiting(pipeline: WritePipeline): void {
-    this.#pipelinesAwaitingResults.add(pipeline);
+  markWaiting(group: number, pipeline: WritePipeline): void {
+    this.#waiting.set(group, pipeline);
   }
 
   /**
@@ -282,36 +236,10 @@ export class ResultDispatcher {
    *   arrived since, so the queue is also checked whenever a proposal is waiting.
    */
   drain(availableBytes: number): void {
-    if (availableBytes === 0 && this.#pipelinesAwaitingResults.size === 0) return;
-    for (;;) {
-      const resultBytes = this.#stateMachine.takeResults(this.#buffer, /* outStart */ 0);
-      if (resultBytes === 0) break;
-      // A negative value -n means that the buffer is too small and needs at least n bytes.
-      if (resultBytes < 0) this.#buffer = new Uint8Array(Math.max(-resultBytes, 2 * this.#buffer.length));
-      else this.#dispatch(resultBytes);
-    }
-    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
-    for (const pipeline of this.#pipelinesAwaitingResults)
-      if (!pipeline.hasPendingProposals) this.#pipelinesAwaitingResults.delete(pipeline);
-  }
-
-  /**
-   * Passes on the first `resultBytes` bytes of the buffer. For each log entry, they hold a header and then one result
-   * for each client batch (the commands of one client request) in the entry.
-   */
-  #dispatch(resultBytes: number): void {
-    const buffer = this.#buffer;
-    let offset = 0;
-    while (offset < resultBytes) {
-      const index = readU64(buffer, offset);
-      const term = readU64(buffer, offset + 8);
-      const batchCount = u32At(buffer, offset + 16);
-      const bodyBytes = u32At(buffer, offset + 20);
-      const group = u32At(buffer, offset + 24);
-      const start = offset + RESULT_RECORD_HEADER_BYTES;
-      this.#pipelineOf(group)?.onResults(index, term, buffer, start, batchCount);
-      offset = start + bodyBytes;
-    }
+    if (availableBytes === 0 && this.#waiting.size === 0) return;
+    const results = this.#results;
+    while (results.nextEntry()) this.#waiting.get(results.group)?.onResults(results);
+    for (const [group, pipeline] of this.#waiting) if (!pipeline.hasPendingProposals) this.#waiting.delete(group);
   }
 }
 

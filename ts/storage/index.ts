@@ -40,6 +40,7 @@ export {
   type GroupRange,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,
+  ResultCursor,
   type StateMachine,
   type TransactionLockInfo,
 } from './state-machine.js';

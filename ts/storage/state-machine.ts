@@ -154,3 +154,64 @@ export interface StateMachine {
   /** Starts a background flush. `StorageProgress.flushCount` increases when it completes. */
   flush(): void;
 }
+
+const RESULT_BUFFER_BYTES = 256 * 1024;
+/** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
+const RESULT_BUFFER_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
+
+/** Iterates over the output of `StateMachine.takeResults` without copying: by log entry, and within it by batch. */
+export class ResultCursor {
+  /** The current batch's result is `buffer[batchStart, batchEnd)`. The caller may overwrite the bytes before it. */
+  buffer = new Uint8Array(RESULT_BUFFER_BYTES);
+  batchStart = 0;
+  batchEnd = 0;
+  index = 0;
+  term = 0;
+  group = 0;
+  batchCount = 0;
+  readonly #stateMachine: StateMachine;
+  #view = new DataView(this.buffer.buffer);
+  #batchesLeft = 0;
+  #entryEnd = 0;
+  #filledBytes = 0;
+
+  constructor(stateMachine: StateMachine) {
+    this.#stateMachine = stateMachine;
+  }
+
+  /** Moves to the next entry. Returns false if the state machine has no further results at the moment. */
+  nextEntry(): boolean {
+    if (this.#entryEnd >= this.#filledBytes && !this.#refill()) return false;
+    const offset = this.#entryEnd;
+    const view = this.#view;
+    this.index = view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 2 ** 32;
+    this.term = view.getUint32(offset + 8, true) + view.getUint32(offset + 12, true) * 2 ** 32;
+    this.batchCount = view.getUint32(offset + 16, true);
+    this.#batchesLeft = this.batchCount;
+    this.group = view.getUint32(offset + 24, true);
+    this.batchEnd = offset + RESULT_RECORD_HEADER_BYTES;
+    this.#entryEnd = this.batchEnd + view.getUint32(offset + 20, true);
+    return true;
+  }
+
+  /** Moves to the entry's next batch. Returns false after the last one. */
+  nextBatch(): boolean {
+    if (this.#batchesLeft-- <= 0) return false;
+    const offset = Math.ceil(this.batchEnd / 8) * 8;
+    this.batchStart = offset + BATCH_HEADER_BYTES;
+    this.batchEnd = this.batchStart + this.#view.getUint32(offset, true);
+    return true;
+  }
+
+  #refill(): boolean {
+    const bytes = this.#stateMachine.takeResults(this.buffer, /* outStart */ 0);
+    if (bytes < 0 || (bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX)) {
+      this.buffer = new Uint8Array(bytes < 0 ? Math.max(-bytes, 2 * this.buffer.length) : RESULT_BUFFER_BYTES);
+      this.#view = new DataView(this.buffer.buffer);
+    }
+    if (bytes < 0) return this.#refill();
+    this.#entryEnd = 0;
+    this.#filledBytes = bytes;
+    return bytes > 0;
+  }
+}

@@ -12,8 +12,6 @@ import type { PlacementHandler } from './placement-handler.js';
 
 const CHECK_INTERVAL_MS = 200;
 
-type NodeStates = Pick<PlacementHandler, 'isEligible' | 'hostsShards' | 'isDrainingAnyNode'>;
-
 interface AutopilotDeps {
   readonly cluster: ClusterView;
   readonly network: Network;
@@ -38,14 +36,14 @@ interface AutopilotDeps {
  */
 export class Autopilot {
   readonly #deps: AutopilotDeps;
-  readonly #nodes: NodeStates;
+  readonly #placement: PlacementHandler;
   /** For each learner, the last result of `#isFit`, and the time at which this leader first saw that result. */
   #learners = new Map<number, { readonly isFit: boolean; readonly since: number }>();
   #checkedAt = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: AutopilotDeps, nodes: NodeStates) {
+  constructor(deps: AutopilotDeps, placement: PlacementHandler) {
     this.#deps = deps;
-    this.#nodes = nodes;
+    this.#placement = placement;
   }
 
   tick(now: number): void {
@@ -75,14 +73,15 @@ export class Autopilot {
     // A learner may hold a copy of the leader's data, so its vote would decide a dispute without the operator.
     if (cluster.membership.conf.verdict?.isDisputed) return false;
     const isCaughtUp = id === cluster.nodeId || cluster.metaReplica.isCaughtUp(id);
-    return isCaughtUp && this.#nodes.isEligible(id) && !cluster.hasBrokenLink(id);
+    return isCaughtUp && this.#placement.isEligible(id) && !cluster.hasBrokenLink(id);
   }
 
   #plan(): MemberStep | undefined {
     const { cluster } = this.#deps;
     const { ids, id: leader } = cluster.membership;
     // A leader with a broken link reaches fewer peers than another node does, so a node that seems lost may be running.
-    if (this.#learners.size === 0 || this.#nodes.isDrainingAnyNode || cluster.hasBrokenLink(leader)) return undefined;
+    if (this.#learners.size === 0 || this.#placement.isDrainingAnyNode || cluster.hasBrokenLink(leader))
+      return undefined;
     const members = ids.map((id) => this.#describe(id));
     return planMembers(members, leader);
   }
@@ -105,7 +104,7 @@ export class Autopilot {
       ...{ id, machine, zone, isVoter },
       isHealthy: this.#isFit(id) && (isVoter || isStable),
       remainsInCluster: !isLost && mayVote(labels),
-      isAbandoned: isAbandoned && !this.#nodes.hostsShards(id),
+      isAbandoned: isAbandoned && !this.#placement.hostsShards(id),
     };
   }
 

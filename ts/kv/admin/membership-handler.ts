@@ -16,10 +16,17 @@ import type { Network } from '../../transport/network.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
-import type { Rejections } from '../routing/rejections.js';
 import type { PlacementHandler } from './placement-handler.js';
 
 type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
+
+/**
+ * The steps of a node's removal, after a dry run of the change:
+ *
+ * 1. `checking`: waits until it is known that no shard loses fault tolerance, and then starts to move the shards away.
+ * 2. `draining`: waits until the node has no shards, and then proposes the change.
+ */
+type RemovalStep = 'checking' | 'draining';
 
 /** How often to check whether all shards have moved off a node that is being removed. */
 const DRAIN_POLL_MS = 100;
@@ -29,7 +36,6 @@ interface MembershipHandlerDeps {
   readonly network: Network;
   readonly tls: TlsContext | undefined;
   readonly clock: Clock;
-  readonly rejections: Rejections;
   readonly dispatcher: LeaderDispatcher;
 }
 
@@ -91,34 +97,23 @@ export class MembershipHandler {
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
     // From here on, a timeout must report that the change may have been applied.
     pending.dispatchState = 'dispatched';
-    // False once the request has been answered or its client has disconnected.
-    const isWanted = (): boolean => !pending.releaseIfAbandoned();
-    const finish = (outcome: EraftError | GroupConf): void => {
-      if (EraftError.is(outcome)) this.#deps.rejections.reject(pending, outcome);
-      else this.#reply(pending, outcome);
-    };
-    const proposeChange = (): void => {
-      const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
+    if (this.#removesNode(request)) this.#startRemoval(request, pending);
+    else this.#propose(request, pending);
+  }
+
+  #propose(request: MembershipChange, pending: PendingRequest): void {
+    const { metaReplica } = this.#deps.cluster;
+    const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
+    metaReplica.changes.request(
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
-      const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
+      request.type === 'join' ? { ...request, hostsShards } : request,
+      /* isWanted */ () => !pending.releaseIfAbandoned(),
+      (outcome) => (EraftError.is(outcome) ? pending.reject(outcome) : this.#reply(pending, outcome)),
       // The change may wait for a long time behind another one. A split in the meantime may place a new shard on the
-      // drained node, so `isReady` checks again that the node is empty.
-      cluster.metaReplica.changes.request(
-        membershipChange,
-        isWanted,
-        finish,
-        /* isReady */ () => !this.#removesNode(request) || !hostsShards(request.id),
-      );
-      cluster.metaReplica.schedule();
-    };
-    if (this.#removesNode(request)) {
-      // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
-      cluster.metaReplica.changes.dryRun(request, isWanted, (outcome) => {
-        if (EraftError.is(outcome)) finish(outcome);
-        else this.#deps.clock.endOfTurn(() => this.#drainNode(request, isWanted, pending, proposeChange));
-      });
-      cluster.metaReplica.schedule();
-    } else proposeChange();
+      // drained node, so check again that the node is empty.
+      /* isReady */ () => !this.#removesNode(request) || !hostsShards(request.id),
+    );
+    metaReplica.schedule();
   }
 
   /** Returns whether the change takes a current member out of the cluster. */
@@ -127,46 +122,48 @@ export class MembershipHandler {
     return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
   }
 
-  /** Starts to move the node's shards away, once it is known that none of them loses fault tolerance. */
-  #drainNode(request: Removal, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
-    if (!this.#mayContinue(pending)) return;
-    try {
-      const replacement = request.type === 'replace' ? request.by : undefined;
-      if (request.force !== true && !this.#placement.checkRemoval(request.id, replacement)) {
-        this.#deps.clock.after(DRAIN_POLL_MS, () => this.#drainNode(request, isWanted, pending, onDrained));
-        return;
-      }
-    } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      this.#deps.rejections.reject(pending, error);
-      return;
-    }
-    this.#placement.startDraining(request.id, isWanted);
-    this.#waitUntilDrained(request.id, pending, onDrained);
+  /** Validates first, so that a node is not drained for a change that is invalid or would lack a quorum. */
+  #startRemoval(request: Removal, pending: PendingRequest): void {
+    const { metaReplica } = this.#deps.cluster;
+    const isWanted = (): boolean => !pending.releaseIfAbandoned();
+    metaReplica.changes.dryRun(request, isWanted, (outcome) => {
+      if (EraftError.is(outcome)) pending.reject(outcome);
+      else this.#deps.clock.endOfTurn(() => this.#pollRemoval('checking', request, pending));
+    });
+    metaReplica.schedule();
   }
 
-  /** Calls `onDrained` once all shards have moved off `node`. */
-  #waitUntilDrained(node: number, pending: PendingRequest, onDrained: () => void): void {
+  /** Only the leader moves shards, so a former leader rejects the request, which is then retried on the next one. */
+  #pollRemoval(step: RemovalStep, request: Removal, pending: PendingRequest): void {
+    if (pending.releaseIfAbandoned()) return;
+    if (this.#deps.cluster.metaReplica.role !== 'leader') {
+      pending.rejectNotLeader();
+      return;
+    }
+    const next = this.#advanceRemoval(step, request, pending);
+    if (next !== 'done') this.#deps.clock.after(DRAIN_POLL_MS, () => this.#pollRemoval(next, request, pending));
+  }
+
+  #advanceRemoval(step: RemovalStep, request: Removal, pending: PendingRequest): RemovalStep | 'done' {
+    const node = request.id;
+    if (step === 'checking') {
+      try {
+        const replacement = request.type === 'replace' ? request.by : undefined;
+        if (request.force !== true && !this.#placement.checkRemoval(node, replacement)) return 'checking';
+      } catch (error) {
+        if (!EraftError.is(error)) throw error;
+        pending.reject(error);
+        return 'done';
+      }
+      this.#placement.startDraining(node, /* isWanted */ () => !pending.releaseIfAbandoned());
+    }
     if (!this.#placement.hostsShards(node)) {
       pending.timeoutReason = this.#changeTimeoutReason(node);
-      onDrained();
-      return;
+      this.#propose(request, pending);
+      return 'done';
     }
     pending.timeoutReason = this.#drainTimeoutReason(node);
-    this.#deps.clock.after(DRAIN_POLL_MS, () => {
-      if (this.#mayContinue(pending)) this.#waitUntilDrained(node, pending, onDrained);
-    });
-  }
-
-  /**
-   * Returns whether a removal is still wanted, and this node still leads. Only the leader moves shards, so a former
-   * leader rejects the request, which is then retried on the next one.
-   */
-  #mayContinue(pending: PendingRequest): boolean {
-    if (pending.releaseIfAbandoned()) return false;
-    const isLeader = this.#deps.cluster.metaReplica.role === 'leader';
-    if (!isLeader) this.#deps.rejections.rejectNotLeader(pending);
-    return isLeader;
+    return 'draining';
   }
 
   #drainTimeoutReason(node: number): string {

@@ -15,7 +15,6 @@ import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
-import type { Rejections } from '../routing/rejections.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
@@ -50,9 +49,7 @@ interface PlacementHandlerDeps {
   readonly logger: Logger;
   readonly limits: NodeLimits;
   readonly client: InternalClient;
-  readonly rejections: Rejections;
   readonly dispatcher: LeaderDispatcher;
-  readonly sendPlacementCommand: (command: ControlMessage) => void;
 }
 
 /**
@@ -65,7 +62,12 @@ export class PlacementHandler {
   readonly #controller: PlacementController;
   #drainingNodes: readonly DrainingNode[] = [];
 
-  constructor(deps: PlacementHandlerDeps, shardMap: ShardMapCache, segmentBytes: number) {
+  constructor(
+    deps: PlacementHandlerDeps,
+    shardMap: ShardMapCache,
+    segmentBytes: number,
+    sendCommand: (command: ControlMessage) => void,
+  ) {
     const { cluster, logger, stateMachine, client, turns } = deps;
     this.#deps = deps;
     this.#controller = new PlacementController({
@@ -79,7 +81,7 @@ export class PlacementHandler {
       isSharded: () => stateMachine.keyRange(cluster.metaGroupId)?.system === true,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
-      sendCommand: deps.sendPlacementCommand,
+      sendCommand,
       scheduleTick: () => turns.requestTurn(),
       logger,
     });
@@ -103,7 +105,7 @@ export class PlacementHandler {
         // A shard's leader sent this request, and its rejection is routine. `pending.fail` only sends the error,
         // whereas `reject` also counts it in the metrics.
         pending.fail(outcome);
-      else this.#deps.rejections.reject(pending, outcome);
+      else pending.reject(outcome);
     });
   }
 

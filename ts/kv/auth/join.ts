@@ -5,39 +5,38 @@ import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeJoinToken, decodeMembersRequest } from '../../proto/members.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { JoinRequest } from '../../transport/network.js';
-import type { Requester } from '../requester.js';
+import type { Router } from '../routing/router.js';
 import type { AccessControl, Caller } from './access-control.js';
 import { FrameAuditor } from './frame-auditor.js';
 import { framePermissions } from './frame-permissions.js';
-
-interface JoinDeps {
-  readonly access: AccessControl;
-  /** Passes the frame to the node's ordinary request handling. */
-  handle(frame: Uint8Array, requester: Requester): void;
-}
 
 /**
  * Serves a frame from a joining node. Only a join request is accepted.
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function handleJoinRequest(deps: JoinDeps, frame: Uint8Array, connection: JoinRequest): void {
+export function handleJoinRequest(
+  access: AccessControl,
+  router: Router,
+  frame: Uint8Array,
+  connection: JoinRequest,
+): void {
   const { kind, group, request: requestId } = readFrameHeader(frame);
   const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
   if (membersRequest?.type !== 'join') throw malformed('a request other than join on the peer port');
   // `connection.node` is the node id in the sender's certificate, if it presented one.
   const caller = connection.node
-    ? authenticateByCertificate(deps, connection.node, membersRequest.id)
-    : authenticateByToken(deps, frame);
+    ? authenticateByCertificate(access, connection.node, membersRequest.id)
+    : authenticateByToken(access, frame);
   if (EraftError.is(caller)) connection.respond(encodeError(caller, group, requestId));
-  else dispatchAudited(deps, frame, connection, caller);
+  else dispatchAudited(router, frame, connection, caller);
 }
 
-function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
   // Writes the request and its outcome to the audit log.
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);
-  deps.handle(frame, {
+  router.handle(frame, {
     get alive() {
       // There is no disconnect event, so a disconnect is noticed here. `abandon` logs the outcome as unknown.
       if (!connection.isOpen) auditor.abandon();
@@ -54,7 +53,7 @@ function dispatchAudited(deps: JoinDeps, frame: Uint8Array, connection: JoinRequ
 
 /** A node certificate allows its holder to join only under the node id that the certificate names. */
 function authenticateByCertificate(
-  { access }: JoinDeps,
+  access: AccessControl,
   node: number,
   requestedId: number | undefined,
 ): Caller | EraftError {
@@ -65,7 +64,7 @@ function authenticateByCertificate(
   );
 }
 
-function authenticateByToken({ access }: JoinDeps, frame: Uint8Array): Caller | EraftError {
+function authenticateByToken(access: AccessControl, frame: Uint8Array): Caller | EraftError {
   const secret = decodeJoinToken(frameBody(frame));
   const caller = access.authenticate({
     protocol: 'peer',

@@ -10,7 +10,6 @@ import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../pr
 import type { StateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
-import type { Rejections } from '../routing/rejections.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
 import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
@@ -53,7 +52,6 @@ interface UserHandlerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly client: InternalClient;
-  readonly rejections: Rejections;
   readonly userStore: UserStore;
 }
 
@@ -107,7 +105,7 @@ export class UserHandler {
         const error = EraftError.is(cause)
           ? cause
           : new EraftError('ERAFT_FAILED', String(cause), { outcome: 'unknown' });
-        this.#deps.rejections.reject(pending, error);
+        pending.reject(error);
       },
     );
   }

@@ -11,7 +11,6 @@ import { frameBody } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
-import type { Rejections } from '../routing/rejections.js';
 import type { BackupSource, ByteStream } from './backup-source.js';
 
 /** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
@@ -100,7 +99,6 @@ class BackupSession {
 interface BackupHandlerDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
-  readonly rejections: Rejections;
   readonly forwarder: Forwarder;
 }
 
@@ -143,12 +141,12 @@ export class BackupHandler {
     session.onRequest(pending, clock.now());
     session.getChunk(chunkIndex).then(respond, (error: EraftError) => {
       this.#closeSession(id);
-      this.#deps.rejections.reject(pending, error);
+      pending.reject(error);
     });
   }
 
   /** Closes the backups that have exceeded `IDLE_TIMEOUT_MS`. Called periodically. */
-  sweep(now: number): void {
+  tick(now: number): void {
     for (const [id, { lastRequestAt }] of this.#sessions)
       if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
   }

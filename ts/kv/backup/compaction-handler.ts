@@ -81,7 +81,7 @@ export class CompactionHandler {
   }
 
   /** Discards the jobs that are no longer being polled. */
-  sweep(now: number): void {
+  tick(now: number): void {
     for (const [id, { lastPolledAt }] of this.#jobs) if (now - lastPolledAt > JOB_RETENTION_MS) this.#jobs.delete(id);
   }
 

@@ -12,16 +12,15 @@ import {
   encodeCrossShardSnapshot,
   type StepReply,
 } from '../../proto/cross-shard-snapshot.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { ReadQueue } from '../reads/read-queue.js';
+import { asEraftError, type PendingRequest } from '../pending-request.js';
 import { holderOf, type Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
-import { asEraftError } from '../routing/rejections.js';
+import type { Shard } from '../shard.js';
 import type { SnapshotCoordinator } from './coordinator.js';
 import type { SnapshotParticipant } from './participant.js';
 import type { SnapshotScope } from './plan.js';
@@ -43,41 +42,25 @@ interface ClientRef {
   expiresAt: number;
 }
 
-export class CrossShardSnapshotHandler {
-  readonly #cluster: ClusterView;
-  readonly #coordinator: SnapshotCoordinator;
-  readonly #participant: SnapshotParticipant;
-  readonly #forwarder: Forwarder;
-  /** The read queue of the meta group. */
-  readonly #metaReads: ReadQueue;
-  readonly #clock: Clock;
-  readonly #reject: (pending: PendingRequest, error: EraftError) => void;
+interface CrossShardSnapshotHandlerDeps {
+  readonly cluster: ClusterView;
+  readonly coordinator: SnapshotCoordinator;
+  readonly participant: SnapshotParticipant;
+  readonly forwarder: Forwarder;
+  readonly shards: ReadonlyMap<number, Shard>;
+  readonly clock: Clock;
   /** Limits the snapshots that this node's clients hold open. */
-  readonly #readSnapshotsMax: number;
+  readonly readSnapshotsMax: number;
   /** The idle timeout of a scan's snapshot. */
-  readonly #readSnapshotIdleMs: number;
+  readonly readSnapshotIdleMs: number;
+}
+
+export class CrossShardSnapshotHandler {
+  readonly #deps: CrossShardSnapshotHandlerDeps;
   readonly #clientRefs = new Set<ClientRef>();
 
-  constructor(
-    cluster: ClusterView,
-    coordinator: SnapshotCoordinator,
-    participant: SnapshotParticipant,
-    forwarder: Forwarder,
-    metaReads: ReadQueue,
-    clock: Clock,
-    reject: (pending: PendingRequest, error: EraftError) => void,
-    readSnapshotsMax: number,
-    readSnapshotIdleMs: number,
-  ) {
-    this.#cluster = cluster;
-    this.#coordinator = coordinator;
-    this.#participant = participant;
-    this.#forwarder = forwarder;
-    this.#metaReads = metaReads;
-    this.#clock = clock;
-    this.#reject = reject;
-    this.#readSnapshotsMax = readSnapshotsMax;
-    this.#readSnapshotIdleMs = readSnapshotIdleMs;
+  constructor(deps: CrossShardSnapshotHandlerDeps) {
+    this.#deps = deps;
   }
 
   /**
@@ -93,7 +76,7 @@ export class CrossShardSnapshotHandler {
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#execute(request, pending, node)
       .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
-      .catch((error) => this.#reject(pending, asEraftError(error)));
+      .catch((error) => pending.reject(asEraftError(error)));
   }
 
   /** @param node - The requesting node. Zero if the request comes from a client. */
@@ -103,14 +86,14 @@ export class CrossShardSnapshotHandler {
     node: number,
   ): Promise<CrossShardSnapshot | StepReply> {
     if (request.type === 'open') return await this.#open(request, request.isShortLived, pending);
-    if (request.type === 'probe') return await this.#participant.probe(pending.group);
+    if (request.type === 'probe') return await this.#deps.participant.probe(pending.group);
     if (request.type === 'close') {
       this.#release(
         this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived),
       );
       return EMPTY_SNAPSHOT;
     }
-    return await this.#participant.runStep(request, node);
+    return await this.#deps.participant.runStep(request, node);
   }
 
   async #open(scope: SnapshotScope, isShortLived: boolean, pending: PendingRequest): Promise<CrossShardSnapshot> {
@@ -128,9 +111,10 @@ export class CrossShardSnapshotHandler {
     try {
       // `releaseIfAbandoned` returns true if the request was already answered or its client has disconnected. The
       // coordinator then gives up.
-      const { id, shards } = await this.#coordinator.acquire(scope, () => !pending.releaseIfAbandoned(), onWaitingFor);
+      const isWanted = (): boolean => !pending.releaseIfAbandoned();
+      const { id, shards } = await this.#deps.coordinator.acquire(scope, isWanted, onWaitingFor);
       ref.id = id;
-      ref.expiresAt = this.#clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      ref.expiresAt = this.#deps.clock.now() + SHORT_IDLE_TIMEOUT_MS;
       // Snapshots that are being created count as one, because they may be shared. Now it is known whether this one is.
       const others = [...this.#clientRefs].filter((other) => other.id !== 0 && other.id !== id);
       this.#assertCapacity(ref, others);
@@ -149,7 +133,7 @@ export class CrossShardSnapshotHandler {
    * Short-lived snapshots are counted separately, so that scans cannot starve `getMany`.
    */
   #assertCapacity(ref: ClientRef, others: readonly ClientRef[]): void {
-    const readSnapshotsMax = this.#readSnapshotsMax;
+    const readSnapshotsMax = this.#deps.readSnapshotsMax;
     const sameKind = others.filter(({ isShortLived }) => isShortLived === ref.isShortLived);
     const openCount = new Set(sameKind.map(({ id }) => id)).size;
     const heldByClient = sameKind.filter(({ requester }) => holderOf(requester) === holderOf(ref.requester)).length;
@@ -166,26 +150,27 @@ export class CrossShardSnapshotHandler {
    * @throws EraftError
    */
   tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
-    if (this.#clientRefs.size === 0 && this.#participant.isEmpty) return false;
-    const { nodeId } = this.#cluster;
+    if (this.#clientRefs.size === 0 && this.#deps.participant.isEmpty) return false;
+    const { nodeId } = this.#deps.cluster;
     const body = frameBody(frame);
     const readSummary = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     if (readSummary === null ? pending.kind !== FRAME.scan : !readSummary.isFromCrossShardSnapshot) return false;
     // A point read has no field for the snapshot id, and carries it in `minRevision`.
     const id = readSummary?.minRevision ?? decodeScanRequest(body).snapshot;
-    const node = this.#coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? nodeId : 0);
+    const node = this.#deps.coordinator.nodeOf(id, pending.group) ?? (this.#deps.participant.has(id) ? nodeId : 0);
     if (node === 0) return false;
     for (const ref of this.#refsOf(pending.requester, id))
-      ref.expiresAt = this.#clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#readSnapshotIdleMs);
+      ref.expiresAt =
+        this.#deps.clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : this.#deps.readSnapshotIdleMs);
     if (node !== nodeId) {
       // With `isLeaderOnly`, the sender chose this node itself, and wants a rejection instead of forwarding.
-      if (!pending.isLeaderOnly && this.#forwarder.forward(frame, pending, node)) return true;
+      if (!pending.isLeaderOnly && this.#deps.forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
-    if (this.#cluster.find(pending.group)?.isDiverged)
+    if (this.#deps.cluster.find(pending.group)?.isDiverged)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `the replica on node ${node}, which holds part of this cross-shard snapshot, has diverged. Start the read again`,
@@ -193,22 +178,22 @@ export class CrossShardSnapshotHandler {
     // The storage engine finds the data by snapshot id and key, and ignores the group. So queue the read on the meta
     // group (cluster metadata), which every node has. A minimum revision of -1 means that the read does not wait for
     // any write.
-    if (readSummary === null)
-      this.#metaReads.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
-    else this.#metaReads.addRead(body, { ...readSummary, minRevision: -1 }, pending);
+    const reads = this.#deps.shards.get(META_GROUP)?.reads;
+    if (readSummary === null) reads?.addScan(body, /* linearizable */ false, -1, pending, /* onSnapshotMissing */ null);
+    else reads?.addRead(body, { ...readSummary, minRevision: -1 }, pending);
     return true;
   }
 
   tick(now: number): void {
     for (const ref of this.#clientRefs)
       if (ref.id !== 0 && (!ref.requester.alive || now > ref.expiresAt)) this.#release(ref);
-    this.#coordinator.tick(now);
-    this.#participant.tick(now);
+    this.#deps.coordinator.tick(now);
+    this.#deps.participant.tick(now);
   }
 
   close(error: EraftError): void {
-    this.#coordinator.close(error);
-    this.#participant.close(error);
+    this.#deps.coordinator.close(error);
+    this.#deps.participant.close(error);
   }
 
   #refsOf(requester: Requester, id: number): ClientRef[] {
@@ -216,6 +201,6 @@ export class CrossShardSnapshotHandler {
   }
 
   #release(ref: ClientRef | undefined): void {
-    if (ref !== undefined && this.#clientRefs.delete(ref)) this.#coordinator.release(ref.id);
+    if (ref !== undefined && this.#clientRefs.delete(ref)) this.#deps.coordinator.release(ref.id);
   }
 }

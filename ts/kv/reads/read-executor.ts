@@ -5,13 +5,11 @@ import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
-import type { StateMachine } from '../../storage/index.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
+import { BATCH_HEADER_BYTES, type StateMachine } from '../../storage/index.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
-import type { Rejections } from '../routing/rejections.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
-import { type PendingScan, paddedReadBytes, READ_PREFIX_BYTES, ReadRound } from './read-round.js';
+import { type PendingScan, paddedReadBytes, ReadRound } from './read-round.js';
 
 const OUTPUT_BUFFER_BYTES = 256 * 1024;
 const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
@@ -19,7 +17,7 @@ const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
  * The offset of the first result in the output buffer. Each result has a short prefix, which is later overwritten by
  * the longer header of the response frame (message). This offset leaves space for the difference.
  */
-const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
+const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - BATCH_HEADER_BYTES;
 
 /**
  * The budget of response bytes per event-loop turn. Further reads wait for the next turn, so that other work is not
@@ -61,7 +59,6 @@ interface ReadExecutorDeps {
   readonly tags: RequestTags;
   readonly bufferPool: BufferPool;
   readonly stateMachine: StateMachine;
-  readonly rejections: Rejections;
 }
 
 /**
@@ -139,7 +136,7 @@ export class ReadExecutor {
   sweep(): void {
     this.#parked.sweep(({ tag, pending }) => {
       this.#deps.tags.release(tag);
-      if (!pending.releaseIfAbandoned()) this.#deps.rejections.rejectNotLeader(pending);
+      if (!pending.releaseIfAbandoned()) pending.rejectNotLeader();
     });
   }
 
@@ -168,8 +165,7 @@ export class ReadExecutor {
     const identityError = checkLocalReadsAllowed(this.#deps.cluster);
     let doneCount = 0;
     for (const round of rounds) {
-      if (identityError !== null)
-        this.failRound(round, (pending) => this.#deps.rejections.reject(pending, identityError));
+      if (identityError !== null) this.failRound(round, (pending) => pending.reject(identityError));
       else if (round.isInvalid) this.rejectNotLeader(round);
       // `slab` is the pooled buffer with the round's requests. Clearing it returns its memory.
       else if (this.#serveRound(round, isUnparked)) round.slab.clear();
@@ -196,8 +192,8 @@ export class ReadExecutor {
     if (status !== 0) {
       const message = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
       if (round.isInvalid)
-        this.#deps.rejections.rejectNotLeader(pending); // the storage error is meaningless if the replica is gone
-      else this.#deps.rejections.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
+        pending.rejectNotLeader(); // the storage error is meaningless if the replica is gone
+      else pending.reject(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
       return;
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
@@ -206,7 +202,7 @@ export class ReadExecutor {
     else {
       // `onReply` then closes any RocksDB snapshot that the scan pinned.
       pending.onReply?.(frame, /* isDelivered */ false);
-      this.#deps.rejections.rejectNotLeader(pending);
+      pending.rejectNotLeader();
     }
   }
 
@@ -217,7 +213,7 @@ export class ReadExecutor {
 
   /** Rejects the remaining requests of a round whose replica or leadership is gone. */
   rejectNotLeader(round: ReadRound): void {
-    this.failRound(round, (pending) => this.#deps.rejections.rejectNotLeader(pending));
+    this.failRound(round, (pending) => pending.rejectNotLeader());
   }
 
   /** Fails the unserved requests of a round, and releases their tags. */
@@ -267,8 +263,8 @@ export class ReadExecutor {
       if (scans.length > 0) this.#scansBySink.set(sink, scans);
       if (next === undefined) continue;
       const { round, scan } = next;
-      if (identityError !== null) this.#deps.rejections.reject(scan.pending, identityError);
-      else if (round.isInvalid) this.#deps.rejections.rejectNotLeader(scan.pending);
+      if (identityError !== null) scan.pending.reject(identityError);
+      else if (round.isInvalid) scan.pending.rejectNotLeader();
       else this.#startScan(scan, round);
     }
   }
@@ -308,7 +304,7 @@ export class ReadExecutor {
     const pending = round.reads[round.nextRead] as PendingRequest;
     const length = u32At(slab.bytes, round.nextOffset);
     const tag = u32At(slab.bytes, round.nextOffset + 4);
-    const start = round.nextOffset + READ_PREFIX_BYTES;
+    const start = round.nextOffset + BATCH_HEADER_BYTES;
     if (pending.releaseIfAbandoned()) this.#deps.tags.release(tag);
     else this.#park({ round, pending, body: slab.bytes.slice(start, start + length), tag, scan: null, isLarge });
     round.nextRead += 1;
@@ -342,10 +338,10 @@ export class ReadExecutor {
     let offset = OUTPUT_START_OFFSET;
     while (offset < OUTPUT_START_OFFSET + written) {
       const length = u32At(output, offset);
-      const start = offset + READ_PREFIX_BYTES;
+      const start = offset + BATCH_HEADER_BYTES;
       const pending = round.reads[round.nextRead] as PendingRequest;
       const requestBytes = u32At(bytes, round.nextOffset);
-      const bodyOffset = round.nextOffset + READ_PREFIX_BYTES;
+      const bodyOffset = round.nextOffset + BATCH_HEADER_BYTES;
       round.nextRead += 1;
       round.nextOffset += paddedReadBytes(requestBytes);
       if (length >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(pending.sink);
@@ -396,7 +392,7 @@ export class ReadExecutor {
     if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
       this.#deps.tags.release(tag);
       const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
-      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
     this.#parked.add(parked);

@@ -7,15 +7,12 @@ import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { LogStore, StateMachine } from '../../storage/index.js';
 import type { KeyExpiry } from '../expiry.js';
-import { readKeyCoverage, scanKeyCoverage } from '../key-coverage.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
-import type { Rejections } from '../routing/rejections.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
-import type { RevisionWaits } from './revision-waits.js';
+import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
 import { UnappliedWrites } from './unapplied-writes.js';
 
 /**
@@ -33,11 +30,15 @@ interface ReadQueueDeps {
   readonly log: LogStore;
   readonly stateMachine: StateMachine;
   readonly counters: Counters;
-  readonly rejections: Rejections;
   readonly executor: ReadExecutor;
   readonly readBudget: RequestBudget;
   /** The queues that the node processes in every turn, until they are idle. */
   readonly activeReads: Set<ReadQueue>;
+  /** The stale reads that wait for their minimum revision to be applied. */
+  readonly revisionWaits: RevisionWaits;
+  readonly expiry: KeyExpiry;
+  /** Measures the shard's load, for automatic splits. */
+  readonly meter: LoadMeter;
 }
 
 /**
@@ -61,35 +62,23 @@ export class ReadQueue {
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn
   #confirmed: ReadRound[] = []; // waiting for apply, in index order
-  /** The stale reads that wait for their minimum revision to be applied. */
-  readonly #revisionWaits: RevisionWaits;
-  readonly #expiry: KeyExpiry;
-  /** Measures the shard's load, for automatic splits. */
-  readonly #loadMeter: LoadMeter;
   #nextReadId = 1;
   /** The index of the last entry with a range deletion that this replica has proposed. */
   #lastRangeDeletionIndex = 0;
   /** Created when a read would have to wait for a range deletion. */
   #unappliedWrites: UnappliedWrites | undefined;
 
-  constructor(
-    deps: ReadQueueDeps,
-    replica: ReplicaHandle,
-    revisionWaits: RevisionWaits,
-    expiry: KeyExpiry,
-    meter: LoadMeter,
-  ) {
-    this.#loadMeter = meter;
-    this.#expiry = expiry;
+  constructor(deps: ReadQueueDeps, replica: ReplicaHandle) {
     this.#deps = deps;
     this.#replica = replica;
-    this.#revisionWaits = revisionWaits;
   }
 
   /** True if no read is queued or waiting. */
   get isIdle(): boolean {
     const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
-    return !hasOpenRound && this.#awaitingReadIndex.size + this.#confirmed.length === 0 && this.#revisionWaits.isEmpty;
+    return (
+      !hasOpenRound && this.#awaitingReadIndex.size + this.#confirmed.length === 0 && this.#deps.revisionWaits.isEmpty
+    );
   }
 
   /**
@@ -99,7 +88,7 @@ export class ReadQueue {
    */
   addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
-    if (linearizable) this.#loadMeter.onRead(body, keyCount);
+    if (linearizable) this.#deps.meter.onRead(body, keyCount);
     this.#deps.counters.reads++;
     this.#deps.counters.readKeys += keyCount;
     if (linearizable) this.#addToRound(this.#linearizableRound(), body, pending);
@@ -109,7 +98,7 @@ export class ReadQueue {
       // A split may move the keys to another shard while the read waits. `coversKeys` tests whether a key range still
       // contains them all.
       const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
-      this.#revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
+      this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
     this.#markActive();
   }
@@ -130,14 +119,14 @@ export class ReadQueue {
     onSnapshotMissing: (() => boolean) | null,
   ): void {
     if (!this.#admit(pending, body.length)) return;
-    if (linearizable) this.#loadMeter.onScan(body);
+    if (linearizable) this.#deps.meter.onScan(body);
     this.#deps.counters.scans++;
     const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
     if (linearizable) this.#linearizableRound().scans.push(scan);
     else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
     else {
       const resume = (): void => void this.#staleRound().scans.push(scan);
-      this.#revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
+      this.#deps.revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
     }
     this.#markActive();
   }
@@ -148,7 +137,7 @@ export class ReadQueue {
    */
   requestReadIndex(): void {
     const round = this.#openRound;
-    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#expiry.shouldDelayReads()) return;
+    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#deps.expiry.shouldDelayReads()) return;
     this.#openRound = null;
     const replica = this.#replica;
     const readId = this.#nextReadId++;
@@ -186,7 +175,7 @@ export class ReadQueue {
 
   /** Drops the reads that timed out or lost their client while waiting for a revision. Called once per tick. */
   sweep(): void {
-    this.#revisionWaits.sweep();
+    this.#deps.revisionWaits.sweep();
   }
 
   /**
@@ -206,7 +195,7 @@ export class ReadQueue {
     if (this.#confirmed.length > 0 && this.#lastRangeDeletionIndex > replica.appliedIndex) this.#serveUnaffectedReads();
     // Applying early causes many small RocksDB writes, so do it only if a read waits for an entry that is already in
     // the log. `lastRevision` is the highest revision in the log.
-    if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
+    if (this.#confirmed.length === 0 && this.#deps.revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (!replica.hasEntriesToApply) return false;
     replica.applyNow();
     return true;
@@ -262,7 +251,7 @@ export class ReadQueue {
     const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
     const fail = (pending: PendingRequest): void => pending.fail(makeError(/* inDoubt */ false));
     for (const round of rounds) if (round !== null) this.#deps.executor.failRound(round, fail);
-    this.#revisionWaits.failAll(() => makeError(/* inDoubt */ false));
+    this.#deps.revisionWaits.failAll(() => makeError(/* inDoubt */ false));
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
     this.#openStaleRound = null;
@@ -270,27 +259,21 @@ export class ReadQueue {
   }
 
   #hasApplied(revision: number): boolean {
-    return revision <= this.#revisionWaits.appliedRevision;
+    return revision <= this.#deps.revisionWaits.appliedRevision;
   }
 
   /** Counts the request against `readBudget` and returns true, or rejects it and returns false. */
   #admit(pending: PendingRequest, bytes: number): boolean {
-    const error = checkLocalReadsAllowed(this.#deps.cluster);
-    if (error !== null) {
-      this.#deps.rejections.reject(pending, error);
-      return false;
-    }
-    const { readBudget } = this.#deps;
-    if (readBudget.hasCapacityFor(pending, bytes)) {
-      pending.charge(readBudget, bytes);
-      return true;
-    }
-    const { frames } = readBudget;
-    this.#deps.rejections.reject(
-      pending,
-      new EraftError('ERAFT_OVERLOADED', `too many pending reads on this node (${frames}). Retry later`),
-    );
-    return false;
+    const { cluster, readBudget } = this.#deps;
+    let error = checkLocalReadsAllowed(cluster);
+    if (error === null && !readBudget.hasCapacityFor(pending, bytes))
+      error = new EraftError(
+        'ERAFT_OVERLOADED',
+        `too many pending reads on this node (${readBudget.frames}). Retry later`,
+      );
+    if (error === null) pending.charge(readBudget, bytes);
+    else pending.reject(error);
+    return error === null;
   }
 
   #addToRound(round: ReadRound, body: Uint8Array, pending: PendingRequest): void {
@@ -298,9 +281,9 @@ export class ReadQueue {
   }
 
   #serveStale(): void {
-    this.#revisionWaits.resumeReady();
+    this.#deps.revisionWaits.resumeReady();
     const round = this.#openStaleRound;
-    if (round === null || this.#expiry.isDowntimePending) return;
+    if (round === null || this.#deps.expiry.isDowntimePending) return;
     this.#openStaleRound = null;
     this.#deps.executor.add(round);
   }

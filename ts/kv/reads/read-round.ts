@@ -1,10 +1,8 @@
 import { type BufferPool, Slab } from '../../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { putU32, u32At } from '../../proto/integers.js';
+import { BATCH_HEADER_BYTES } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
-
-/** The size of the prefix of each read in `ReadRound.slab`: a u32 length and a u32 tag (a callback id). */
-export const READ_PREFIX_BYTES = 8;
 
 /** A request for a page of keys, or a watch's request for a page of recent changes. `body` is the encoded request. */
 export interface PendingScan {
@@ -59,7 +57,7 @@ export class ReadRound {
     const { bytes } = this.slab;
     putU32(bytes, offset, body.length);
     putU32(bytes, offset + 4, tag);
-    bytes.set(body, offset + READ_PREFIX_BYTES);
+    bytes.set(body, offset + BATCH_HEADER_BYTES);
     this.reads.push(pending);
   }
 
@@ -69,7 +67,7 @@ export class ReadRound {
     let offset = this.nextOffset;
     for (const pending of this.reads.slice(this.nextRead)) {
       const length = u32At(bytes, offset);
-      const start = offset + READ_PREFIX_BYTES;
+      const start = offset + BATCH_HEADER_BYTES;
       callback(pending, u32At(bytes, offset + 4), bytes.subarray(start, start + length));
       offset += paddedReadBytes(length);
     }
@@ -78,5 +76,5 @@ export class ReadRound {
 
 /** Returns the space that a read with a body of `bodyBytes` occupies in a slab. */
 export function paddedReadBytes(bodyBytes: number): number {
-  return READ_PREFIX_BYTES + Math.ceil(bodyBytes / 8) * 8;
+  return BATCH_HEADER_BYTES + Math.ceil(bodyBytes / 8) * 8;
 }

@@ -64,7 +64,7 @@ export class ReadSnapshotTracker {
   }
 
   /** Closes the read snapshots that are idle, or whose clients have disconnected. */
-  sweep(): void {
+  tick(): void {
     const now = this.#clock.now();
     // A request is abandoned if it already has a response, such as a timeout, or if its client has disconnected. Its
     // share of the request budget is then released.

@@ -1,16 +1,44 @@
-import { equalBytes } from '../../base/bytes.js';
+import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME } from '../../proto/frame.js';
-import { decodeScanPage } from '../../proto/scan-frames.js';
+import { decodeReadKeys } from '../../proto/read-batch.js';
+import { decodeScanPage, decodeScanRequest } from '../../proto/scan-frames.js';
 import type { GroupRange, StateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
-import type { CoversKeys } from '../key-coverage.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
-import type { Rejections } from '../routing/rejections.js';
+
+/**
+ * Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. An
+ * empty `range.end` means unbounded. If `range.system` is true, the shard holds only cluster metadata and no user keys.
+ */
+type CoversKeys = (range: GroupRange) => boolean;
+
+/**
+ * Returns the coverage check for a ReadBatch. `body` must not change while the check is in use.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
+export function readKeyCoverage(body: Uint8Array): CoversKeys {
+  const keys = decodeReadKeys(body);
+  return ({ start, end, system }) =>
+    !system && keys.every((key) => compareBytes(start, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0));
+}
+
+/**
+ * Returns the coverage check for a ScanRequest. `body` must not change while the check is in use.
+ *
+ * @throws EraftError ERAFT_BAD_REQUEST
+ */
+export function scanKeyCoverage(body: Uint8Array): CoversKeys {
+  const { first, end: scanEnd } = decodeScanRequest(body);
+  return ({ start, end, system }) =>
+    !system &&
+    compareBytes(start, first) <= 0 &&
+    (end.length === 0 || (scanEnd.length > 0 && compareBytes(scanEnd, end) <= 0));
+}
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
 interface RevisionWait {
@@ -29,7 +57,6 @@ interface RevisionWaitsDeps {
   readonly cluster: ClusterView;
   readonly stateMachine: StateMachine;
   readonly client: InternalClient;
-  readonly rejections: Rejections;
 }
 
 /**
@@ -85,7 +112,7 @@ export class RevisionWaits {
     }
     if (!pending.moveToBudget(this.#budget)) {
       const message = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
-      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
     const missingDescription = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';

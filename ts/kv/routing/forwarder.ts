@@ -10,10 +10,8 @@ import { decodeForward, encodeForward, PEER_FRAME, randomInitialId } from '../..
 import { copySlice } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import type { PendingRequest } from '../pending-request.js';
-import { RequestBudget } from '../request-budget.js';
+import { type PendingRequest, RequestBudget } from '../pending-request.js';
 import type { Counters } from '../status/metrics.js';
-import type { Rejections } from './rejections.js';
 
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
@@ -41,7 +39,6 @@ export interface ForwarderDeps {
   readonly random: Random;
   readonly limits: NodeLimits;
   readonly counters: Counters;
-  readonly rejections: Rejections;
 }
 
 /**
@@ -95,7 +92,7 @@ export class Forwarder {
     const budget = isLongPoll ? this.#longPollBudget : this.#requestBudget;
     if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
-      this.#deps.rejections.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      pending.reject(new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
     const nextHop = network.connected(target) || pending.isLeaderOnly ? target : cluster.links.relayTo(target);
@@ -136,10 +133,7 @@ export class Forwarder {
       if (nextHop !== id || !this.#inFlight.has(forwardId)) continue;
       this.#inFlight.remove(forwardId);
       const message = `the connection to node ${id} was lost while the request was in flight`;
-      this.#deps.rejections.reject(
-        pending,
-        new EraftError(pending.mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', message),
-      );
+      pending.reject(new EraftError(pending.mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', message));
     }
   }
 

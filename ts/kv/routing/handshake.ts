@@ -4,22 +4,9 @@ import { LIMITS } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import type { ReplicaId } from '../../raft/messages.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderTracker } from './leader-tracker.js';
-import type { Rejections } from './rejections.js';
 import type { Router } from './router.js';
-
-export interface HandshakeOptions {
-  readonly nodeId: ReplicaId;
-  /** The version of eraft, not of the protocol. */
-  readonly version: string;
-  /**
-   * The maximum number of outstanding write frames, and separately of read frames, per connection. Sent in the Welcome
-   * frame.
-   */
-  readonly inflightBatchesMax: number;
-}
 
 /** How long a Hello waits for the cluster to form. It is then rejected, so that the client can try another node. */
 const FORMATION_WAIT_MS = 1_000;
@@ -33,9 +20,10 @@ interface WaitingHello {
 interface HandshakeHandlerDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
-  readonly rejections: Rejections;
   readonly router: Router;
   readonly leaders: LeaderTracker;
+  /** The most outstanding write frames, and separately read frames, per connection. Sent in the Welcome frame. */
+  readonly inflightBatchesMax: number;
 }
 
 /**
@@ -45,14 +33,12 @@ interface HandshakeHandlerDeps {
  * waits until then. The client needs the id to notice if a different cluster later runs at the same addresses.
  */
 export class HandshakeHandler {
-  readonly #options: HandshakeOptions;
   readonly #deps: HandshakeHandlerDeps;
   #waitingHellos: WaitingHello[] = [];
   #formedCallbacks: (() => void)[] = [];
 
-  constructor(deps: HandshakeHandlerDeps, options: HandshakeOptions) {
+  constructor(deps: HandshakeHandlerDeps) {
     this.#deps = deps;
-    this.#options = options;
   }
 
   /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_VERSION, ERAFT_WRONG_CLUSTER */
@@ -78,14 +64,14 @@ export class HandshakeHandler {
 
   whenFormed(callback: () => void): void {
     this.#formedCallbacks.push(callback);
-    this.sweep();
+    this.tick();
   }
 
   /**
    * Once the cluster has an id, runs the `whenFormed` callbacks and responds to the waiting Hellos. Until then, rejects
    * the Hellos that have timed out. Called on each tick and after entries are applied.
    */
-  sweep(): void {
+  tick(): void {
     if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
     const { clock, cluster } = this.#deps;
     const isFormed = cluster.membership.clusterId !== '';
@@ -99,8 +85,7 @@ export class HandshakeHandler {
       if (isFormed) this.#sendWelcomeOrReject(hello, pending);
       else if (now < deadline) this.#waitingHellos.push(waiting);
       else
-        this.#deps.rejections.reject(
-          pending,
+        pending.reject(
           new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#deps.leaders.noLeaderReason}`),
         );
     }
@@ -109,7 +94,7 @@ export class HandshakeHandler {
   #sendWelcome(hello: Hello, pending: PendingRequest): void {
     const { clusterId } = this.#deps.cluster.membership;
     validateHello(hello, clusterId);
-    pending.reply(welcomeFrame(this.#options, clusterId, hello));
+    pending.reply(welcomeFrame(this.#deps.cluster, hello, this.#deps.inflightBatchesMax));
     // A direct client routes its own requests. Any other client is sent the leader's address.
     if ((hello.features & FEATURE.direct) === 0n) this.#deps.leaders.metaGroupHints.sendHintOnce(pending.requester);
     else this.#deps.router.markDirect(pending.requester);
@@ -120,7 +105,7 @@ export class HandshakeHandler {
       this.#sendWelcome(hello, pending);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#deps.rejections.reject(pending, error);
+      pending.reject(error);
     }
   }
 }
@@ -143,16 +128,15 @@ function validateHello({ versionMin, versionMax, cluster: clientClusterId }: Hel
   }
 }
 
-function welcomeFrame(options: HandshakeOptions, clusterId: string, hello: Hello): Uint8Array {
-  const { nodeId, version, inflightBatchesMax } = options;
+function welcomeFrame({ nodeId, membership }: ClusterView, hello: Hello, inflightBatchesMax: number): Uint8Array {
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
     // The only optional feature is `direct`. A client that asks for it contacts leaders itself, so this node rejects
     // its requests instead of forwarding them to the leader.
     features: hello.features & FEATURE.direct,
-    cluster: clusterId,
+    cluster: membership.clusterId,
     node: nodeId,
-    server: `eraft ${version}`,
+    server: `eraft ${membership.build.version}`,
     keyBytesMax: LIMITS.keyBytesMax,
     valueBytesMax: LIMITS.valueBytesMax,
     frameBytesMax: LIMITS.clientFrameBytesMax,

@@ -5,12 +5,10 @@ import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
 import { PeerRequester } from './peer-requesters.js';
-import type { Rejections } from './rejections.js';
 import type { Router } from './router.js';
 
 /** What tells this node where a group's leader is: a local replica, or else the group's id in the shard map. */
@@ -24,7 +22,6 @@ interface QueuedRequest {
 interface LeaderDispatcherDeps {
   readonly cluster: ClusterView;
   readonly network: Network;
-  readonly rejections: Rejections;
   readonly router: Router;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTracker;
@@ -51,10 +48,6 @@ export class LeaderDispatcher {
     this.#deps = deps;
   }
 
-  get queuedCount(): number {
-    return this.#deps.leaderWaitBudget.frames;
-  }
-
   /**
    * Returns true if the caller must serve the request, because `replica` is the leader. Otherwise the request has been
    * forwarded, queued or rejected.
@@ -71,21 +64,20 @@ export class LeaderDispatcher {
 
   /** Forwards, queues or rejects a request that this node cannot serve. By default, it follows the shard map. */
   forward(frame: Uint8Array, pending: PendingRequest, route: Route = pending.group): void {
-    const { rejections } = this.#deps;
-    if (pending.isLeaderOnly && !this.#mayForwardAgain(pending, route)) rejections.rejectNotLeader(pending);
+    if (pending.isLeaderOnly && !this.#mayForwardAgain(pending, route)) pending.rejectNotLeader();
     else if (pending.isWatch && typeof route === 'number') {
       // Any replica can serve a watch, so its client should try another node rather than wait.
-      if (!this.#tryForward(frame, pending, route)) rejections.rejectNotLeader(pending);
+      if (!this.#tryForward(frame, pending, route)) pending.rejectNotLeader();
     } else if (this.#wouldOvertake(pending, route) || !this.#tryForward(frame, pending, route))
       this.enqueue(frame, pending, route);
   }
 
   /** Queues a copy of `frame` for the next leader, or rejects the request if the budget is exhausted. */
   enqueue(frame: Uint8Array, pending: PendingRequest, route: Route): void {
-    const { leaderWaitBudget, rejections } = this.#deps;
+    const { leaderWaitBudget } = this.#deps;
     if (!leaderWaitBudget.hasCapacityFor(pending, frame.length)) {
       const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
-      rejections.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
+      pending.reject(new EraftError('ERAFT_UNAVAILABLE', message));
       return;
     }
     pending.charge(leaderWaitBudget, frame.length);
@@ -114,8 +106,7 @@ export class LeaderDispatcher {
   /** Drops the requests that have timed out, lost their requester, or whose shard has split. Retries the others. */
   tick(): void {
     for (const route of [...this.#queues.keys()]) {
-      for (const { frame, pending } of this.#stillPending(route))
-        this.#deps.rejections.rejectIfStaleRoute(frame, pending);
+      for (const { frame, pending } of this.#stillPending(route)) this.#deps.router.rejectIfStaleRoute(frame, pending);
       const queue = this.#stillPending(route);
       if (queue.length === 0) this.#queues.delete(route);
       else this.#queues.set(route, queue);

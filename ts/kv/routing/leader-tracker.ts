@@ -1,4 +1,3 @@
-import { type Bytes, copyBytes, toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -9,7 +8,9 @@ import type { Network } from '../../transport/network.js';
 import type { Counters } from '../status/metrics.js';
 import { LeaderHints, notLeaderError } from './leader-hints.js';
 import { explainNoLeader, explainNoRemoteLeader } from './no-leader.js';
-import { RemovedNodeRedirect } from './removed-redirect.js';
+
+/** A removed node's redirect target changes this often, so that clients do not get stuck on an unreachable member. */
+const ROTATION_MS = 250;
 
 interface LeaderTrackerDeps {
   readonly cluster: ClusterView;
@@ -31,7 +32,7 @@ export class LeaderTracker {
   /** The hints of the groups whose requests were forwarded by the shard map. */
   readonly #remote = new Map<number, LeaderHints>();
   readonly #tickListeners = new Set<() => void>();
-  readonly #redirectAfterRemoval = new RemovedNodeRedirect();
+  #firstRedirectAt: number | undefined;
   #lastAddresses = '';
 
   constructor(deps: LeaderTrackerDeps) {
@@ -69,9 +70,7 @@ export class LeaderTracker {
   explainNoLeader(group: number): string | undefined {
     const { cluster, network } = this.#deps;
     const replica = this.#local.get(group)?.replica;
-    return replica
-      ? explainNoLeader({ cluster, network }, replica)
-      : explainNoRemoteLeader({ cluster, network }, group);
+    return replica ? explainNoLeader(cluster, network, replica) : explainNoRemoteLeader(cluster, network, group);
   }
 
   /**
@@ -90,12 +89,6 @@ export class LeaderTracker {
   /** Explains why the meta group has no leader, for timeout errors. A leader may have appeared since the timeout. */
   get noLeaderReason(): string {
     return this.explainNoLeader(META_GROUP) ?? 'a leader has just been elected';
-  }
-
-  /** Returns whether the shard of `key` has no known leader. Always false while the store has only one shard. */
-  isShardLeaderless(key: Bytes): boolean {
-    const { shardMap } = this.#deps.cluster;
-    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
   }
 
   /** Calls `listener` whenever `canReachAnyLeader` may have changed. Returns a function that unsubscribes. */
@@ -138,9 +131,7 @@ export class LeaderTracker {
     const membersWithAddress = membership.ids.filter((member) => this.#addressOf(member) !== '');
     const shouldRedirect = leader === 0 && membershipState === 'removed';
     const others = membersWithAddress.filter((member) => member !== this.#deps.cluster.nodeId);
-    const id = shouldRedirect
-      ? this.#redirectAfterRemoval.currentTarget(this.#deps.clock.now(), others, transferee)
-      : leader;
+    const id = shouldRedirect ? this.#redirectTarget(others, transferee) : leader;
     const endpoints = membersWithAddress.map((member) => this.#addressOf(member)).join(',');
     const hint = { id, address: this.#addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
     // `update` returns true if there is a new leader.
@@ -156,6 +147,14 @@ export class LeaderTracker {
     if (addresses === this.#lastAddresses) return;
     this.#lastAddresses = addresses;
     for (const { replica } of this.#local.values()) this.refreshHints(replica);
+  }
+
+  /** A removed node no longer learns the leader, so it rotates through the members, starting with `transferee`. */
+  #redirectTarget(members: readonly number[], transferee: number): number {
+    const now = this.#deps.clock.now();
+    this.#firstRedirectAt ??= now;
+    const order = members.includes(transferee) ? [transferee, ...members.filter((id) => id !== transferee)] : members;
+    return order[Math.floor((now - this.#firstRedirectAt) / ROTATION_MS) % order.length] ?? 0;
   }
 
   /** Returns a node's client address, or an empty string if it is unknown. */

@@ -5,17 +5,11 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
 
-export interface LocalNode {
-  readonly cluster: ClusterView;
-  readonly network: Network;
-}
-
 /**
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
  * known.
  */
-export function explainNoLeader(localNode: LocalNode, replica: ReplicaHandle): string | undefined {
-  const { cluster, network } = localNode;
+export function explainNoLeader(cluster: ClusterView, network: Network, replica: ReplicaHandle): string | undefined {
   const { nodeId } = cluster;
   const { groupId: group, leader, latestConf: conf, isDiverged } = replica;
   if (isDiverged && replica.role === 'leader')
@@ -26,7 +20,7 @@ export function explainNoLeader(localNode: LocalNode, replica: ReplicaHandle): s
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
   // `allVoters` includes the old voters of a joint configuration. `nodeOf` maps a replica id to its node's id.
   const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
-  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, cluster)).join(' and ');
   // Treat each reachable voter as a granted vote, to test whether they form a quorum.
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
@@ -60,17 +54,17 @@ export function explainNoLeader(localNode: LocalNode, replica: ReplicaHandle): s
 }
 
 /** Like `explainNoLeader`, for a shard that has no local replica. Uses this node's cached map of all shards. */
-export function explainNoRemoteLeader(localNode: LocalNode, group: number): string | undefined {
-  const { leader = 0, nodes = [] } = localNode.cluster.shardMap.find(group) ?? {};
+export function explainNoRemoteLeader(cluster: ClusterView, network: Network, group: number): string | undefined {
+  const { leader = 0, nodes = [] } = cluster.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
-  const unreachable = nodes.filter((id) => id !== localNode.cluster.nodeId && !localNode.network.connected(id));
+  const unreachable = nodes.filter((id) => id !== cluster.nodeId && !network.connected(id));
   unreachable.sort((a, b) => a - b);
   if (unreachable.length === 0) return `this node does not know the leader of shard ${group}`;
-  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, localNode)).join(' and ');
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, cluster)).join(' and ');
   return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
-function describeUnreachableNode(id: ReplicaId, { cluster }: LocalNode): string {
+function describeUnreachableNode(id: ReplicaId, cluster: ClusterView): string {
   const { ms, wasConnected } = cluster.disconnectedFor(id);
   const duration = wasConnected
     ? `unreachable for ${Math.round(ms / 1_000)} s`

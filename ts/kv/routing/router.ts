@@ -1,16 +1,26 @@
 import type { Clock } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeBatchKind } from '../../proto/command-batch.js';
 import { encodeError } from '../../proto/connection-frames.js';
-import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
+import {
+  FRAME,
+  type FrameHeader,
+  frameBody,
+  META_GROUP,
+  readFrameHeader,
+  readNeighbor,
+  readRequestId,
+} from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import { DeadlineWheel, PendingRequest } from '../pending-request.js';
+import { asEraftError, DeadlineWheel, PendingRequest, type Rejector } from '../pending-request.js';
 import type { Requester } from '../requester.js';
+import type { Counters } from '../status/metrics.js';
 import { CancellableWatches } from '../watch/cancellable-watches.js';
 import type { Forwarder } from './forwarder.js';
-import { asEraftError, type Rejections } from './rejections.js';
+import type { LeaderTracker } from './leader-tracker.js';
 
 /** Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response. */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
@@ -26,9 +36,10 @@ const DEADLINE_MS_DEFAULT = 5_000;
 const DEADLINE_MS_MAX = 600_000;
 
 interface RouterDeps {
-  readonly nodeId: number;
+  readonly cluster: ClusterView;
   readonly clock: Clock;
-  readonly rejections: Rejections;
+  readonly counters: Counters;
+  readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
 }
 
@@ -36,7 +47,7 @@ interface RouterDeps {
  * The entry point of every request: from clients, from forwarding peers, and from this node itself. Gives the request a
  * deadline, and passes it to the handler that is registered for its frame kind.
  */
-export class Router {
+export class Router implements Rejector {
   readonly #deps: RouterDeps;
   /** Indexed by frame kind. */
   readonly #handlers: (FrameHandler | undefined)[] = [];
@@ -67,13 +78,11 @@ export class Router {
     this.#accept(frame, header, requester, header.deadlineMs, this.#directRequesters.has(requester));
   }
 
-  handleInternal(frame: Uint8Array, requester: Requester): void {
-    this.handle(frame, requester, /* isInternal */ true);
-  }
-
-  /** Handles a frame that a peer has forwarded, because it expects this node to be the leader. */
-  handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number): void {
-    this.#accept(frame, readFrameHeader(frame), requester, deadlineMs, /* isLeaderOnly */ true);
+  /** Handles a frame that a peer has forwarded, because it expects this node or else `relayTo` to be the leader. */
+  handleForwarded(frame: Uint8Array, requester: Requester, deadlineMs: number, relayTo: ReplicaId | undefined): void {
+    if (frame[0] !== FRAME.status) this.#deps.counters.forwardsReceived++;
+    if (relayTo !== undefined) this.#relay(frame, requester, relayTo, deadlineMs);
+    else this.#accept(frame, readFrameHeader(frame), requester, deadlineMs, /* isLeaderOnly */ true);
   }
 
   /** Marks a client that connects to leaders directly. Its requests are rejected instead of forwarded. */
@@ -82,15 +91,15 @@ export class Router {
   }
 
   /** Passes a peer's request on to node `to`, which that peer cannot reach, and returns the response. */
-  relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number): void {
-    const { forwarder, rejections, nodeId } = this.#deps;
+  #relay(frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number): void {
+    const { forwarder, cluster } = this.#deps;
     const pending = this.#createPending(requester, readFrameHeader(frame), deadlineMs);
     pending.isLeaderOnly = true;
     // The body is not decoded here, so any administrative request counts as a change whose outcome can be unknown.
     pending.isAdminChange = CLUSTER_FRAME_KINDS.has(pending.kind);
     if (forwarder.forward(frame, pending, to)) return;
-    const message = `node ${to} is unreachable, also through node ${nodeId}`;
-    rejections.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
+    const message = `node ${to} is unreachable, also through node ${cluster.nodeId}`;
+    pending.reject(new EraftError('ERAFT_UNAVAILABLE', message));
   }
 
   /** Sends a request of this node to a peer. Returns false if the peer is unreachable. */
@@ -100,16 +109,45 @@ export class Router {
 
   /** Passes a request that has been accepted to its handler. */
   route(frame: Uint8Array, pending: PendingRequest): void {
-    const { rejections } = this.#deps;
     try {
       this.assertOpen();
-      if (rejections.rejectIfStaleRoute(frame, pending)) return;
+      if (this.rejectIfStaleRoute(frame, pending)) return;
       const handler = this.#handlers[pending.kind];
       if (handler === undefined) throw malformed(`frame kind ${pending.kind}`);
       handler(frame, pending);
     } catch (error) {
-      rejections.reject(pending, asEraftError(error));
+      pending.reject(asEraftError(error));
     }
+  }
+
+  /**
+   * Rejects a request whose shard has split since the sender read its shard map, and returns whether it did. The frame
+   * carries the id of the shard that follows the target in key order (the neighbor), according to the sender's map. A
+   * split inserts a new shard there, so this node's map then shows a different neighbor.
+   *
+   * SAFETY: the request is rejected without consulting the log.
+   * Claim:   a request does not wait for a group that has lost its quorum when its keys have moved to a healthy group.
+   * Why:     every node makes this check, when the request arrives and repeatedly while it is queued. A node that
+   *          rejects the request has a newer shard map to give to the sender.
+   * Limits:  passing this check does not prove that the shard owns the keys, which is checked again on execution. A
+   *          rejection does not prove that an earlier attempt of the same write had no effect. So a client that retries
+   *          a write with an unknown outcome omits the neighbor, which skips this check.
+   * Tested:  test/scenarios/shards/stale-shard-map.test.ts
+   */
+  rejectIfStaleRoute(frame: Uint8Array, pending: PendingRequest): boolean {
+    if (!this.#deps.cluster.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
+    const message = `shard ${pending.group} has been split. Refresh the shard map`;
+    pending.reject(new EraftError('ERAFT_WRONG_SHARD', message));
+    return true;
+  }
+
+  countRejection(code: ErrorCode): void {
+    const { rejected } = this.#deps.counters;
+    rejected[code] = (rejected[code] ?? 0) + 1;
+  }
+
+  notLeaderError(group: number): EraftError {
+    return this.#deps.leaders.notLeaderError(group);
   }
 
   /** Routes a request again after it has waited for a lock. */
@@ -121,7 +159,7 @@ export class Router {
 
   /** Fails the requests whose deadline has passed. */
   tick(now: number): void {
-    this.#deadlines.advance(now, (pending) => this.#deps.rejections.rejectExpired(pending));
+    this.#deadlines.advance(now, (pending) => pending.expire(this.#deps.leaders.explainNoLeader(pending.group)));
   }
 
   /** Rejects all future requests with the error that `makeError` returns. */
@@ -155,7 +193,7 @@ export class Router {
 
   #createPending(requester: Requester, { kind, group, request }: FrameHeader, deadlineMs: number): PendingRequest {
     const timeoutMs = Math.min(deadlineMs === 0 ? DEADLINE_MS_DEFAULT : deadlineMs, DEADLINE_MS_MAX);
-    const pending = new PendingRequest(requester, kind, group, request, this.#deps.clock.now() + timeoutMs);
+    const pending = new PendingRequest(this, requester, kind, group, request, this.#deps.clock.now() + timeoutMs);
     this.#deadlines.add(pending);
     if (pending.isWatch) this.#watches.add(pending);
     return pending;

@@ -70,10 +70,6 @@ export class Counters {
   readonly rejected: Partial<Record<ErrorCode, number>> = {};
   readonly commitSeconds = new Histogram(SECONDS_BOUNDS);
   readonly batchCommands = new Histogram(COUNT_BOUNDS);
-
-  countRejection(code: ErrorCode): void {
-    this.rejected[code] = (this.rejected[code] ?? 0) + 1;
-  }
 }
 
 /**

@@ -3,7 +3,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { NodeRole } from './status.js';
+import { type NodeRole, roleOf } from './status.js';
 
 /**
  * A replica catches up in *rounds*, each of which aims at the leader's commit index at its start. The replica has
@@ -25,7 +25,6 @@ const ROLE_PROBLEMS: Partial<Record<NodeRole, string>> = {
 export interface ReadinessDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
-  readonly role: () => NodeRole;
   /** Returns false while access control would turn users away because their accounts are not available. */
   readonly canServeUsers: () => boolean;
 }
@@ -58,8 +57,8 @@ export class Readiness {
 
   /** Returns the reason why this node cannot serve its users, or undefined if it can. */
   check(): string | undefined {
-    const { cluster, role, canServeUsers } = this.#deps;
-    const roleProblem = ROLE_PROBLEMS[role()];
+    const { cluster, canServeUsers } = this.#deps;
+    const roleProblem = ROLE_PROBLEMS[roleOf(cluster)];
     if (roleProblem !== undefined) return roleProblem;
     if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';

@@ -57,6 +57,7 @@ const APPLY_LAG_MAX = 100;
  * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
  */
 export function countLocalShards(cluster: ClusterView, stateMachine: StateMachine): LocalShardCounts {
+  if (cluster.isStopped) return { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
   const metaGroup = cluster.metaGroupId;
   const held = cluster.replicas.filter(
     ({ groupId, appliedIndex }) =>

@@ -15,21 +15,13 @@ import type { PeerError } from '../../transport/peer-error.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
-import {
-  type ClusterStatus,
-  type NodeRole,
-  type NodeStatus,
-  type PeerStatus,
-  unreachableNodeStatus,
-} from './status.js';
+import { type ClusterStatus, type NodeStatus, type PeerStatus, roleOf, unreachableNodeStatus } from './status.js';
 import type { VitalSigns } from './vital-signs.js';
 
 const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BYTES = new Uint8Array(0);
 
 interface StatusCollectorDeps {
-  readonly nodeId: number;
-  readonly version: string;
   readonly cluster: ClusterView;
   readonly stateMachine: StateMachine;
   readonly network: Network;
@@ -51,8 +43,6 @@ export class StatusCollector {
   /** Returns additional status fields, which the server supplies. */
   extraFields: () => object = () => ({});
   readonly #deps: StatusCollectorDeps;
-  #failed = false;
-  #isStorageClosed = false;
   #collectionInFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
 
   constructor(deps: StatusCollectorDeps) {
@@ -67,31 +57,13 @@ export class StatusCollector {
     else void this.clusterStatus(pending.peerTimeoutMs(this.#deps.clock.now())).then(respond);
   }
 
-  /** Called when the node has stopped after a fatal error. */
-  onFailed(): void {
-    this.#failed = true;
-  }
-
-  /** Called when the storage engine can no longer be queried. */
-  onStorageClosed(): void {
-    this.#isStorageClosed = true;
-  }
-
-  get role(): NodeRole {
-    const { cluster } = this.#deps;
-    if (this.#failed) return 'failed';
-    const { membershipState } = cluster;
-    // A node that does not take part in Raft reports why, for example 'removed'.
-    if (membershipState !== 'member') return membershipState;
-    return cluster.metaReplica.role;
-  }
-
   localStatus(): NodeStatus {
-    const { cluster, stateMachine, nodeId, version } = this.#deps;
+    const { cluster, stateMachine } = this.#deps;
+    // The storage engine of a stopped node can no longer be queried.
+    const { nodeId, statusNote, isStopped } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes, diskFull } = cluster.progress;
-    const snapshot = this.#isStorageClosed ? null : this.#deps.latestSnapshot();
-    const { statusNote } = cluster;
+    const snapshot = isStopped ? null : this.#deps.latestSnapshot();
     const labels = cluster.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
@@ -99,7 +71,7 @@ export class StatusCollector {
       id: nodeId,
       address: cluster.clientAddressOf(nodeId),
       reachable: true,
-      role: this.role,
+      role: roleOf(cluster),
       peerAddress: cluster.membership.addressOf(nodeId),
       term: replica.term,
       leader: replica.leader,
@@ -107,18 +79,16 @@ export class StatusCollector {
       appliedIndex: replica.appliedIndex,
       lastIndex: replica.lastIndex,
       firstIndex: replica.status().firstIndex,
-      revision: this.#isStorageClosed ? 0 : stateMachine.revision(cluster.metaGroupId),
+      revision: isStopped ? 0 : stateMachine.revision(cluster.metaGroupId),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
       installing: cluster.replicas.some(({ isInstallingSnapshot }) => isInstallingSnapshot),
       diskFull,
-      ...(this.#isStorageClosed
-        ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
-        : countLocalShards(cluster, stateMachine)),
+      ...countLocalShards(cluster, stateMachine),
       directoryId: cluster.membership.directoryId,
-      version,
+      version: cluster.membership.build.version,
       // A feature level is a version of the replicated behaviour, like etcd's cluster version.
       featureLevelMax: highestLevel(cluster.membership.build.levels).number,
       ...(Object.keys(labels).length > 0 && { labels }),
@@ -135,8 +105,9 @@ export class StatusCollector {
    * that cannot be split, and the cross-shard transactions that are stuck.
    */
   detailedStatus(): NodeStatus {
-    const vitals = this.#isStorageClosed ? undefined : this.#deps.vitals?.read();
-    const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#deps.shardProblems();
+    const { isStopped } = this.#deps.cluster;
+    const vitals = isStopped ? undefined : this.#deps.vitals?.read();
+    const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
     return {
       ...this.localStatus(),
       ...(blockedSplits.length > 0 && { blockedSplits }),
@@ -163,14 +134,14 @@ export class StatusCollector {
 
   /** Returns the status of every node, sorted by node id. */
   async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS): Promise<NodeStatus[]> {
-    const { cluster, nodeId } = this.#deps;
-    const others = cluster.membership.ids.filter((id) => id !== nodeId);
+    const { cluster } = this.#deps;
+    const others = cluster.membership.ids.filter((id) => id !== cluster.nodeId);
     const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));
     return [this.detailedStatus(), ...replies].sort((a, b) => a.id - b.id);
   }
 
   async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
-    const { cluster, nodeId } = this.#deps;
+    const { cluster } = this.#deps;
     const nodes = await this.nodeStatuses(timeoutMs);
     const { leader } = cluster.metaReplica;
     const { clusterId, conf } = cluster.membership;
@@ -181,7 +152,7 @@ export class StatusCollector {
     return {
       clusterId,
       leader: leader === 0 ? null : leader,
-      answeredBy: nodeId,
+      answeredBy: cluster.nodeId,
       featureLevel: conf.level.number,
       nodes,
       learners,
@@ -192,10 +163,10 @@ export class StatusCollector {
   }
 
   #peerStatuses(): PeerStatus[] {
-    const { cluster, nodeId, network } = this.#deps;
+    const { cluster, network } = this.#deps;
     const progress = new Map(cluster.metaReplica.followerProgress().map((entry) => [entry.id, entry]));
     return cluster.membership.ids
-      .filter((id) => id !== nodeId)
+      .filter((id) => id !== cluster.nodeId)
       .map((id) => {
         const peerError = cluster.peers.get(id)?.error ?? null;
         const peerProgress = progress.get(id);

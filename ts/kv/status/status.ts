@@ -1,4 +1,6 @@
 // The status as this version produces it. ts/proto/status.ts describes it as a client may receive it, from any version.
+
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type * as wire from '../../proto/status.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
@@ -43,6 +45,13 @@ export type NodeStatus = wire.NodeStatus &
 export interface ClusterStatus extends wire.ClusterStatus {
   readonly featureLevel: number;
   readonly nodes: readonly NodeStatus[];
+}
+
+/** Returns this node's Raft role in the meta group, or why it does not take part, for example 'removed'. */
+export function roleOf(cluster: ClusterView): wire.NodeRole {
+  if (cluster.failure !== null) return 'failed';
+  const { membershipState } = cluster;
+  return membershipState === 'member' ? cluster.metaReplica.role : membershipState;
 }
 
 export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {

@@ -13,8 +13,8 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { Router } from '../routing/router.js';
 import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
 import { batchStatusOf } from './steps.js';
 
@@ -47,7 +47,7 @@ export class BlockedRequests {
   readonly #lockQueue: LockQueue;
   readonly #lockWaitBudget: RequestBudget;
   readonly #clock: Clock;
-  readonly #reroute: (frame: Uint8Array, pending: PendingRequest) => void;
+  readonly #router: Router;
   readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
    * The last blocked request of each session. A session numbers one client's write batches, so the state machine
@@ -60,13 +60,13 @@ export class BlockedRequests {
     lockQueue: LockQueue,
     lockWaitBudget: RequestBudget,
     clock: Clock,
-    reroute: (frame: Uint8Array, pending: PendingRequest) => void,
+    router: Router,
   ) {
     this.#replica = replica;
     this.#lockQueue = lockQueue;
     this.#lockWaitBudget = lockWaitBudget;
     this.#clock = clock;
-    this.#reroute = reroute;
+    this.#router = router;
   }
 
   get isIdle(): boolean {
@@ -126,7 +126,7 @@ export class BlockedRequests {
     };
     lockRequest.onGranted = () => {
       blocked.waitingSince = this.#clock.now();
-      this.#reroute(frame, pending);
+      this.#router.reroute(frame, pending);
       // The write has been proposed, so the log now preserves its order.
       if (pending.isWrite) this.#lockQueue.remove(lockRequest);
     };

@@ -17,6 +17,7 @@ import { copySlice } from '../../proto/table-reader.js';
 import { decodeBatchKeys, encodeLockRequests } from '../../proto/txn.js';
 import { internalRequester } from '../internal-client.js';
 import { PendingRequest } from '../pending-request.js';
+import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import { type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
 import {
@@ -91,8 +92,7 @@ interface CoordinatorDeps {
   readonly steps: StepSender;
   readonly clock: Clock;
   readonly random: Random;
-  readonly reroute: (frame: Uint8Array, pending: PendingRequest) => void;
-  readonly reject: (pending: PendingRequest, error: EraftError) => void;
+  readonly router: Router;
 }
 
 export class Coordinator {
@@ -172,10 +172,10 @@ export class Coordinator {
 
   /** Runs when a batch is queued, an attempt ends, or the batching deadline or a batch's backoff passes. */
   #processQueue(): void {
-    const { clock, replica, reroute } = this.#deps;
+    const { clock, replica, router } = this.#deps;
     const now = clock.now();
     if (!canPropose(replica)) {
-      for (const { frame, pending } of this.#queue.splice(0)) reroute(frame, pending);
+      for (const { frame, pending } of this.#queue.splice(0)) router.reroute(frame, pending);
     } else if (now >= (this.#latestAttempt?.batchingDeadline ?? now)) {
       const batches = this.#dequeueReady(now);
       if (batches.length > 0) this.#startAttempt(batches, now);
@@ -393,14 +393,14 @@ export class Coordinator {
    * state machine returns the earlier result. If it is new, the state machine rejects it as blocked.
    */
   #giveUp(batch: CrossShardBatch, shard: number): void {
-    const { reject, replica, writes } = this.#deps;
+    const { replica, writes } = this.#deps;
     const { frame, pending } = batch;
     if (pending.releaseIfAbandoned()) return;
     if (shard === replica.groupId)
       writes.propose(frame, pending); // the result reports which keys are locked
     else
       this.#proposeBatch(batch, () =>
-        reject(pending, new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
+        pending.reject(new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
       );
   }
 
@@ -421,10 +421,10 @@ export class Coordinator {
 
   /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
   #proposeStep(step: TxnStep, onResult?: (result: StepResult) => void): void {
-    const { replica, writes } = this.#deps;
+    const { replica, router, writes } = this.#deps;
     const requester = internalRequester(FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
     const deadline = Number.POSITIVE_INFINITY;
-    const pending = new PendingRequest(requester, FRAME.write, replica.groupId, /* requestId */ 0, deadline);
+    const pending = new PendingRequest(router, requester, FRAME.write, replica.groupId, /* requestId */ 0, deadline);
     pending.isTxnStep = true;
     writes.propose(encodeStep(replica.groupId, step), pending);
   }

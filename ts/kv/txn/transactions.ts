@@ -9,15 +9,14 @@
 
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';
-import type { EraftError } from '../../base/errors.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { PendingRequest } from '../pending-request.js';
-import type { RequestBudget } from '../request-budget.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
 import { BlockedRequests } from './blocked-requests.js';
 import { Coordinator } from './coordinator.js';
@@ -46,8 +45,7 @@ interface TransactionsDeps {
   readonly clock: Clock;
   readonly unixMs: () => number;
   readonly random: Random;
-  readonly reroute: (frame: Uint8Array, pending: PendingRequest) => void;
-  readonly reject: (pending: PendingRequest, error: EraftError) => void;
+  readonly router: Router;
 }
 
 export class Transactions {
@@ -68,12 +66,12 @@ export class Transactions {
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
   constructor(deps: TransactionsDeps) {
-    const { replica, writes, steps, lockWaitBudget, clock, unixMs, random, reroute, reject } = deps;
+    const { replica, writes, steps, lockWaitBudget, clock, unixMs, random, router } = deps;
     const lockQueue = new LockQueue(replica.groupId, unixMs);
     this.#deps = deps;
-    this.#coordinator = new Coordinator({ replica, writes, lockQueue, steps, clock, random, reroute, reject });
+    this.#coordinator = new Coordinator({ replica, writes, lockQueue, steps, clock, random, router });
     this.#participant = new Participant(replica, writes, lockQueue, steps, clock);
-    this.#blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, reroute);
+    this.#blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, router);
   }
 
   /** The ids of the other shards that coordinate a lock which has been held in this shard for over `STUCK_AGE_MS`. */

@@ -14,11 +14,9 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
-import type { PendingRequest } from '../pending-request.js';
+import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
-import type { RequestBudget } from '../request-budget.js';
-import type { Rejections } from '../routing/rejections.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
 /**
@@ -67,7 +65,6 @@ interface ChangeFeedDeps {
   readonly clock: Clock;
   readonly limits: NodeLimits;
   readonly client: InternalClient;
-  readonly rejections: Rejections;
 }
 
 /**
@@ -264,7 +261,7 @@ export class ChangeFeed {
     const hasLeader = role === 'leader' || (leader !== 0 && this.#deps.network.connected(nodeOf(leader)));
     // A missing leader counts only on the second check in a row, so that a short election does not disturb watchers.
     const isIsolated = this.isStalled || !(hasLeader || this.#hadLeaderAtLastCheck);
-    if (isIsolated) for (const { pending } of this.#watchers.all) this.#deps.rejections.rejectNotLeader(pending);
+    if (isIsolated) for (const { pending } of this.#watchers.all) pending.rejectNotLeader();
     this.#hadLeaderAtLastCheck = hasLeader;
   }
 
@@ -298,7 +295,7 @@ export class ChangeFeed {
   #fail(watchers: readonly Watcher[], error: EraftError): void {
     for (const watcher of watchers) {
       this.#watchers.delete(watcher);
-      this.#deps.rejections.reject(watcher.pending, error);
+      watcher.pending.reject(error);
     }
   }
 }
