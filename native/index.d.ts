@@ -732,10 +732,6 @@ export interface EngineSplitChild {
 export interface EngineStats {
   logBytes: number
   logSegments: number
-  /** The bytes submitted to the WAL that are not yet durable. */
-  logQueuedBytes: number
-  /** The bytes of recent log entries that are kept in memory. */
-  logTailBytes: number
   syncCount: number
   /** The total duration of all WAL syncs. */
   syncMicros: number
@@ -749,21 +745,11 @@ export interface EngineStats {
   storeMemtableBytes: number
   storeCacheBytes: number
   storeKeysEstimate: number
-  storeFlushesRunning: number
-  storeCompactionsRunning: number
   storeCompactionPendingBytes: number
-  storeBackgroundErrors: number
-  /** The number of flushes that failed because the disk was full. */
-  storeFlushDiskFullCount: number
   /** True if RocksDB has slowed down or stopped writes. */
   storeStalled: boolean
   /** The number of RocksDB snapshots that scans have pinned. */
   storeReadSnapshots: number
-  /**
-   * The number of client sessions, which deduplicate retried writes. Absent while the store is
-   * busy applying entries.
-   */
-  storeSessions?: number
 }
 
 /**

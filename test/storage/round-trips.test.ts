@@ -269,16 +269,9 @@ test('an overloaded WAL rejects records but still accepts hard state', async (t)
 
 test('the error codes in Rust match those in TypeScript', () => {
   const source = readFileSync(join(import.meta.dirname, PACKAGE_ROOT, 'native/core/src/engine/error.rs'), 'utf8');
-  const wireCodeByVariant = new Map(
-    [...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wireCode]) => [name, Number(wireCode)]),
-  );
-  const errorCodeByVariant = new Map(
-    [...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]),
-  );
-  assert.ok(wireCodeByVariant.size > 10);
-  assert.equal(wireCodeByVariant.size, errorCodeByVariant.size);
-  for (const [name, wireCode] of wireCodeByVariant)
-    assert.equal(errorCodeFromWire(wireCode ?? 0), errorCodeByVariant.get(name), name);
+  const codes = [...source.matchAll(/^ {4}\w+ = (\d+) => "(\w+)",$/gm)];
+  assert.ok(codes.length > 10);
+  for (const [, wireCode, name] of codes) assert.equal(errorCodeFromWire(Number(wireCode)), name);
 });
 
 /** The package root, relative to build/test/storage. */

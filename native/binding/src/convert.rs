@@ -2,26 +2,37 @@
 //! Rust.
 
 use eraft_core::engine::{EngineError, ErrorCode};
-use napi::Error;
 use napi::bindgen_prelude::Uint8ArraySlice;
+use napi::{Error, JsError};
 
-/// A result whose error is thrown as a JavaScript `Error`, with an eraft error name as its `code`.
-pub type JsResult<T> = Result<T, Error<ErrorCode>>;
+/// napi-derive recognizes a fallible export by this name.
+pub type Result<T> = std::result::Result<T, Exception>;
+
+/// An error that is thrown as a JavaScript `Error`, with an eraft error name as its `code`.
+pub struct Exception(ErrorCode, String);
 
 /// The largest safe integer in JavaScript.
 const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
-pub fn to_js_error(error: EngineError) -> Error<ErrorCode> {
-    Error::new(error.code, error.message)
+impl From<EngineError> for Exception {
+    fn from(error: EngineError) -> Self {
+        Self(error.code, error.message)
+    }
 }
 
-pub fn bad_request(message: String) -> Error<ErrorCode> {
-    Error::new(ErrorCode::BadRequest, message)
+impl From<Exception> for JsError<ErrorCode> {
+    fn from(Exception(code, message): Exception) -> Self {
+        Error::new(code, message).into()
+    }
+}
+
+pub fn bad_request(message: String) -> Exception {
+    Exception(ErrorCode::BadRequest, message)
 }
 
 /// Converts a JavaScript number, which must be an integer from 0 to 2^53 - 1. `name` identifies the
 /// argument in the error message.
-pub fn to_u64(name: &str, value: f64) -> JsResult<u64> {
+pub fn to_u64(name: &str, value: f64) -> Result<u64> {
     if (0.0..=SAFE_INTEGER_MAX).contains(&value) && value.fract() == 0.0 {
         Ok(value as u64)
     } else {
@@ -39,11 +50,7 @@ pub fn to_js_number(value: u64) -> f64 {
 }
 
 /// Returns `buffer[start..end]`, after a bounds check.
-pub fn input_slice<'a>(
-    buffer: &'a Uint8ArraySlice<'_>,
-    start: u32,
-    end: u32,
-) -> JsResult<&'a [u8]> {
+pub fn input_slice<'a>(buffer: &'a Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<&'a [u8]> {
     buffer.get(start as usize..end as usize).ok_or_else(|| {
         bad_request(format!(
             "the range {start}..{end} is outside the buffer of {} bytes",
@@ -53,7 +60,7 @@ pub fn input_slice<'a>(
 }
 
 /// Returns `buffer[start..]` for writing, after a bounds check.
-pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> JsResult<&'a mut [u8]> {
+pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> Result<&'a mut [u8]> {
     let length = buffer.len();
     // SAFETY: the call runs on the JavaScript thread, so no JavaScript code accesses the buffer
     // during it. No other thread does either, because ts/storage allocates the buffers and never
@@ -68,7 +75,7 @@ pub fn output_slice<'a>(buffer: &'a mut Uint8ArraySlice<'_>, start: u32) -> JsRe
 }
 
 /// Rejects an input and an output buffer that overlap.
-pub fn check_disjoint(input: &Uint8ArraySlice<'_>, output: &Uint8ArraySlice<'_>) -> JsResult<()> {
+pub fn check_disjoint(input: &Uint8ArraySlice<'_>, output: &Uint8ArraySlice<'_>) -> Result<()> {
     let (a, b) = (
         input.as_ref().as_ptr_range(),
         output.as_ref().as_ptr_range(),

@@ -1,30 +1,30 @@
 //! The JavaScript class `Engine`. The doc comments become native/index.d.ts.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 
 use eraft_core::engine::{
-    self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Hex, Notify, Options,
-    Progress, ReadOutcome, SnapshotInfo, parse_id,
+    self, Engine as CoreEngine, EngineError, EngineHandle, Hex, Progress, ReadOutcome, ReadRequest,
+    SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::{Announcement, SnapshotId};
-use eraft_core::store::{Deadlines, KeyRange, SplitChild, TxnLockInfo};
+use eraft_core::store::{Deadlines, Store};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
+use napi::Env;
 use napi::bindgen_prelude::{AsyncTask, Float64ArraySlice, Function, Uint8Array, Uint8ArraySlice};
-use napi::{Env, Result, Task};
 use napi_derive::napi;
 
 use crate::convert::{
-    JsResult, bad_request, check_disjoint, input_slice, output_slice, to_js_error, to_js_number,
-    to_u64,
+    Exception, Result, bad_request, check_disjoint, input_slice, output_slice, to_js_number, to_u64,
 };
-use crate::objects::{EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineStats};
+use crate::objects::{
+    EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSnapshot,
+    EngineSplitChild, EngineStats, EngineTombstone, EngineTxnLock,
+};
 use crate::options::EngineOptions;
-use crate::tasks::{
-    CloseTask, InspectTask, RecoverTask, RestoreTask, catch_panic, rejection, to_notify,
-};
+use crate::tasks::{Blocking, to_notify};
 
 /// One JavaScript thread's handle on a storage engine, which owns a data directory: the WAL with
 /// the Raft logs of all groups, and the RocksDB store. In *stepped mode*, which the simulator uses,
@@ -37,32 +37,29 @@ use crate::tasks::{
 #[napi]
 pub struct Engine {
     handle: Arc<EngineHandle>,
+    /// True for the handle from `open`, whose `close` closes the whole engine.
     is_owner: bool,
 }
 
-impl Engine {
-    /// Wraps a handle, and detaches it if its JavaScript environment ends without `close`.
-    /// `is_owner` is true for the handle from `open`, whose `close` closes the whole engine.
-    pub fn wrap(env: &Env, handle: Arc<EngineHandle>, is_owner: bool) -> napi::Result<Engine> {
-        let weak = Arc::downgrade(&handle);
-        env.add_env_cleanup_hook(weak, |weak| {
-            if let Some(handle) = weak.upgrade() {
-                handle.detach();
-            }
-        })?;
-        Ok(Engine { handle, is_owner })
-    }
+/// Detaches the engine's handle if its JavaScript environment ends without `close`.
+fn detach_on_exit(env: &Env, engine: &Engine) -> napi::Result<()> {
+    env.add_env_cleanup_hook(Arc::downgrade(&engine.handle), |weak| {
+        if let Some(handle) = weak.upgrade() {
+            handle.detach();
+        }
+    })?;
+    Ok(())
 }
 
 /// Converts a capacity in bytes. -1 means unlimited and becomes `None`.
-fn parse_capacity(bytes: f64) -> Result<Option<u64>, ErrorCode> {
+fn parse_capacity(bytes: f64) -> Result<Option<u64>> {
     if bytes == -1.0 {
         return Ok(None);
     }
     to_u64("bytes", bytes).map(Some)
 }
 
-fn to_bad_request(error: napi::Error) -> napi::Error<ErrorCode> {
+fn to_bad_request(error: napi::Error) -> Exception {
     bad_request(error.reason)
 }
 
@@ -82,27 +79,31 @@ impl Engine {
     pub fn open(
         options: EngineOptions,
         on_progress: Function<'_, (), ()>,
-    ) -> Result<AsyncTask<OpenTask>, ErrorCode> {
+    ) -> Result<AsyncTask<Blocking<Engine>>> {
         let notify = to_notify(&on_progress).map_err(to_bad_request)?;
-        Ok(AsyncTask::new(OpenTask {
-            options: Some(options.into_core()?),
-            notify: Some(notify),
-        }))
+        let options = options.into_core()?;
+        let open = move || {
+            Ok(Engine {
+                handle: Arc::new(EngineHandle::new(CoreEngine::open(options)?, Some(notify))?),
+                is_owner: true,
+            })
+        };
+        Ok(Blocking::spawn_then(open, detach_on_exit))
     }
 
     /// Attaches a worker thread to the open engine that has this `token`. The new handle receives
     /// only the command results and storage responses for its own requests. Throws ERAFT_CLOSED if
     /// no open engine has this token.
     #[napi(catch_unwind, ts_args_type = "token: number, onProgress: () => void")]
-    pub fn attach(
-        env: &Env,
-        token: u32,
-        on_progress: Function<'_, (), ()>,
-    ) -> Result<Engine, ErrorCode> {
-        let engine = CoreEngine::find(token).ok_or_else(|| to_js_error(EngineError::closed()))?;
+    pub fn attach(env: &Env, token: u32, on_progress: Function<'_, (), ()>) -> Result<Engine> {
+        let engine = CoreEngine::find(token).ok_or_else(EngineError::closed)?;
         let notify = to_notify(&on_progress).map_err(to_bad_request)?;
-        let handle = EngineHandle::new(engine, Some(notify)).map_err(to_js_error)?;
-        Engine::wrap(env, Arc::new(handle), /* is_owner */ false).map_err(to_bad_request)
+        let engine = Engine {
+            handle: Arc::new(EngineHandle::new(engine, Some(notify))?),
+            is_owner: false,
+        };
+        detach_on_exit(env, &engine).map_err(to_bad_request)?;
+        Ok(engine)
     }
 
     /// Deletes an in-memory disk that no engine uses. In-memory disks are named, simulated file
@@ -117,32 +118,30 @@ impl Engine {
     /// Throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data
     /// directory.
     #[napi(catch_unwind)]
-    pub fn copy_memory_disk(from: String, to: String) -> Result<(), ErrorCode> {
-        engine::copy_memory_disk(&from, &to).map_err(to_js_error)
+    pub fn copy_memory_disk(from: String, to: String) -> Result<()> {
+        Ok(engine::copy_memory_disk(&from, &to)?)
     }
 
     /// Returns the *membership record* that was last written to the named in-memory disk. It holds
     /// what the node knows about the other nodes (see `setMembershipRecord`). Throws
     /// ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
-    pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array, ErrorCode> {
-        engine::memory_membership_record(&name)
-            .map(Uint8Array::new)
-            .map_err(to_js_error)
+    pub fn read_memory_disk_membership(name: String) -> Result<Uint8Array> {
+        Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
     }
 
     /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
     /// limit.
     #[napi(catch_unwind)]
-    pub fn set_memory_disk_capacity(name: String, bytes: f64) -> Result<(), ErrorCode> {
-        engine::limit_memory_disk(&name, parse_capacity(bytes)?).map_err(to_js_error)
+    pub fn set_memory_disk_capacity(name: String, bytes: f64) -> Result<()> {
+        Ok(engine::limit_memory_disk(&name, parse_capacity(bytes)?)?)
     }
 
     /// Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
     /// disk fail.
     #[napi(catch_unwind)]
-    pub fn inject_store_failures(name: String, writes: u32, flushes: u32) -> Result<(), ErrorCode> {
-        let store = engine::memory_store(&name).map_err(to_js_error)?;
+    pub fn inject_store_failures(name: String, writes: u32, flushes: u32) -> Result<()> {
+        let store = engine::memory_store(&name)?;
         store.fail_next_writes(writes);
         store.fail_next_flushes(flushes);
         Ok(())
@@ -152,8 +151,8 @@ impl Engine {
     /// stores that are later opened on an in-memory disk. All nodes of a cluster must use the same
     /// limit.
     #[napi(catch_unwind)]
-    pub fn set_memory_disk_session_limit(name: String, sessions: u32) -> Result<(), ErrorCode> {
-        engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js_error)
+    pub fn set_memory_disk_session_limit(name: String, sessions: u32) -> Result<()> {
+        Ok(engine::limit_memory_sessions(&name, sessions as usize)?)
     }
 
     /// Flips a few bits in one durable WAL frame (a checksummed unit of writing), chosen by `seed`,
@@ -162,8 +161,8 @@ impl Engine {
     ///
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
-    pub fn corrupt_memory_disk(name: String, seed: f64) -> Result<String, ErrorCode> {
-        engine::inject_bit_rot(&name, to_u64("seed", seed)?).map_err(to_js_error)
+    pub fn corrupt_memory_disk(name: String, seed: f64) -> Result<String> {
+        Ok(engine::inject_bit_rot(&name, to_u64("seed", seed)?)?)
     }
 
     /// Identifies this engine within the process, for `attach`.
@@ -175,9 +174,9 @@ impl Engine {
     /// Returns the identity of the data directory. Also returns a random candidate cluster id,
     /// which becomes the cluster's id if this node bootstraps the cluster.
     #[napi(catch_unwind)]
-    pub fn identity(&self) -> Result<EngineIdentity, ErrorCode> {
-        let identity = self.handle.identity().map_err(to_js_error)?;
-        let candidate_cluster_id = self.handle.candidate_cluster_id().map_err(to_js_error)?;
+    pub fn identity(&self) -> Result<EngineIdentity> {
+        let identity = self.handle.identity()?;
+        let candidate_cluster_id = self.handle.candidate_cluster_id()?;
         Ok(EngineIdentity::new(identity, candidate_cluster_id))
     }
 
@@ -185,18 +184,15 @@ impl Engine {
     /// directory.
     #[napi(catch_unwind)]
     pub fn groups(&self) -> Vec<EngineGroup> {
-        self.handle
-            .recovered()
-            .iter()
-            .map(EngineGroup::from)
-            .collect()
+        let groups = self.handle.engine().recovered();
+        groups.iter().map(EngineGroup::from).collect()
     }
 
     /// Durably clears the `uninitialized` flag, which marks a node that has never voted or
     /// acknowledged an entry. Blocks. Called once, before the node's first vote or acknowledgement.
     #[napi(catch_unwind)]
-    pub fn mark_initialized(&self) -> Result<(), ErrorCode> {
-        self.handle.mark_initialized().map_err(to_js_error)
+    pub fn mark_initialized(&self) -> Result<()> {
+        Ok(self.handle.mark_initialized()?)
     }
 
     /// Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
@@ -204,50 +200,41 @@ impl Engine {
     /// replacement of the directory by an older copy. All zeros if the engine's options turn this
     /// tracking off.
     #[napi(catch_unwind)]
-    pub fn incarnation(&self) -> Result<String, ErrorCode> {
-        let incarnation = self.handle.incarnation().map_err(to_js_error)?;
+    pub fn incarnation(&self) -> Result<String> {
+        let incarnation = self.handle.incarnation()?;
         Ok(format!("{incarnation:016x}"))
     }
 
     /// Returns true if the id is a past or current incarnation of this data directory.
     #[napi(catch_unwind)]
-    pub fn has_incarnation(&self, incarnation: String) -> Result<bool, ErrorCode> {
+    pub fn has_incarnation(&self, incarnation: String) -> Result<bool> {
         let incarnation = u64::from_str_radix(&incarnation, 16).map_err(|_| {
             bad_request(format!(
                 "invalid incarnation id '{incarnation}': expected 16 hexadecimal digits"
             ))
         })?;
-        self.handle
-            .has_incarnation(incarnation)
-            .map_err(to_js_error)
+        Ok(self.handle.has_incarnation(incarnation)?)
     }
 
     /// Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation.
     #[napi(catch_unwind)]
-    pub fn membership_record(&self) -> Result<Uint8Array, ErrorCode> {
-        self.handle
-            .membership_record()
-            .map(Uint8Array::new)
-            .map_err(to_js_error)
+    pub fn membership_record(&self) -> Result<Uint8Array> {
+        Ok(Uint8Array::new(self.handle.membership_record()?))
     }
 
     /// Stores what this node knows about the other nodes, as bytes that the engine does not
     /// interpret. They are persisted in the background, without a completion notification.
     #[napi(catch_unwind)]
-    pub fn set_membership_record(&self, bytes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
-        self.handle
-            .set_membership_record(&bytes)
-            .map_err(to_js_error)
+    pub fn set_membership_record(&self, bytes: Uint8ArraySlice<'_>) -> Result<()> {
+        Ok(self.handle.set_membership_record(&bytes)?)
     }
 
     /// Records that this data directory may have been rolled back, and so may have lost votes or
     /// entries. Every later start reports the reason in `EngineGroup.damaged`, until `setRepaired`
     /// has been called for each group. Persisted in the background.
     #[napi(catch_unwind)]
-    pub fn set_rollback_suspected(&self, reason: String) -> Result<(), ErrorCode> {
-        self.handle
-            .set_rollback_suspected(&reason)
-            .map_err(to_js_error)
+    pub fn set_rollback_suspected(&self, reason: String) -> Result<()> {
+        Ok(self.handle.set_rollback_suspected(&reason)?)
     }
 
     /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq, failure
@@ -255,7 +242,7 @@ impl Engine {
     /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount. See `StorageProgress`
     /// in ts/storage/storage.ts.
     #[napi(catch_unwind)]
-    pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
+    pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<()> {
         let progress: Progress = self.handle.poll();
         let numbers = [
             to_js_number(progress.durable_seq),
@@ -293,34 +280,28 @@ impl Engine {
 
     /// Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths.
     #[napi(catch_unwind)]
-    pub fn stats(&self) -> Result<EngineStats, ErrorCode> {
-        self.handle
-            .stats()
-            .map(|stats| EngineStats::from(&stats))
-            .map_err(to_js_error)
+    pub fn stats(&self) -> Result<EngineStats> {
+        Ok(self.handle.stats()?.into())
     }
 
     /// Runs one unit of work in stepped mode. Returns false if the engine is idle.
     #[napi(catch_unwind)]
-    pub fn step(&self) -> Result<bool, ErrorCode> {
-        self.handle.step().map_err(to_js_error)
+    pub fn step(&self) -> Result<bool> {
+        Ok(self.handle.step()?)
     }
 
     /// Sets the simulated clock in stepped mode. It drives the expiry of the RocksDB snapshots that
     /// scans pin.
     #[napi(catch_unwind)]
-    pub fn set_now(&self, ms: f64) -> Result<(), ErrorCode> {
-        self.handle.set_now(to_u64("ms", ms)?).map_err(to_js_error)
+    pub fn set_now(&self, ms: f64) -> Result<()> {
+        Ok(self.handle.set_now(to_u64("ms", ms)?)?)
     }
 
     /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
     /// or torn. In-memory disks only.
     #[napi(catch_unwind)]
-    pub fn crash(&self, seed: f64) -> Result<(), ErrorCode> {
-        self.handle
-            .engine()
-            .crash(to_u64("seed", seed)?)
-            .map_err(to_js_error)
+    pub fn crash(&self, seed: f64) -> Result<()> {
+        Ok(self.handle.engine().crash(to_u64("seed", seed)?)?)
     }
 
     /// Makes the n-th file operation from now fail (1 is the next one). In-memory disks only. The
@@ -330,7 +311,7 @@ impl Engine {
         catch_unwind,
         ts_args_type = "n: number, kind: 'error' | 'full' | 'short' | 'power-loss'"
     )]
-    pub fn fail_operation(&self, n: f64, kind: String) -> Result<(), ErrorCode> {
+    pub fn fail_operation(&self, n: f64, kind: String) -> Result<()> {
         let fault = match kind.as_str() {
             "error" => Fault::Error,
             "full" => Fault::Full,
@@ -338,28 +319,29 @@ impl Engine {
             "power-loss" => Fault::PowerLoss,
             other => return Err(bad_request(format!("unknown fault kind '{other}'"))),
         };
-        self.handle
-            .engine()
-            .fail_operation(to_u64("n", n)?, fault)
-            .map_err(to_js_error)
+        let files = engine::memory_files(&self.handle.engine().memory_disk()?)?;
+        files.fail_at(files.operation_count() + to_u64("n", n)?.max(1), fault);
+        Ok(())
     }
 
     /// Like `setMemoryDiskCapacity`, for this engine's in-memory disk.
     #[napi(catch_unwind)]
-    pub fn set_capacity(&self, bytes: f64) -> Result<(), ErrorCode> {
-        self.handle
-            .engine()
-            .set_capacity(parse_capacity(bytes)?)
-            .map_err(to_js_error)
+    pub fn set_capacity(&self, bytes: f64) -> Result<()> {
+        Self::set_memory_disk_capacity(self.handle.engine().memory_disk()?, bytes)
     }
 
     /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
     /// only detaches that handle. Waits for any running sync and store write. Idempotent.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
-    pub fn close(&self) -> AsyncTask<CloseTask> {
-        AsyncTask::new(CloseTask {
-            handle: self.handle.clone(),
-            is_owner: self.is_owner,
+    pub fn close(&self) -> AsyncTask<Blocking<()>> {
+        let handle = self.handle.clone();
+        let is_owner = self.is_owner;
+        Blocking::spawn(move || {
+            if is_owner {
+                handle.engine().close(/* flush */ true);
+            }
+            handle.detach();
+            Ok(())
         })
     }
 }
@@ -368,145 +350,53 @@ impl Engine {
 // group serves one key range; a split moves its upper keys to a new *child* group. "Allocates"
 // marks methods that create JavaScript objects, and so should stay off hot paths.
 
-/// A group that a split has created on this node.
-#[napi(object)]
-pub struct EngineSplitChild {
-    pub group: u32,
-    /// The group that was split.
-    pub parent: u32,
-    /// The log index of the parent's entry that made the split. The child's log starts after it.
-    pub index: f64,
-    pub term: f64,
-    /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
-    /// in each entry.
-    pub time: f64,
-    /// The last revision (a per-group command counter, as in etcd) assigned before the split.
-    pub revision: f64,
-    /// The child's initial Raft configuration, encoded.
-    pub conf: Uint8Array,
-}
-
-impl From<SplitChild> for EngineSplitChild {
-    fn from(child: SplitChild) -> EngineSplitChild {
-        EngineSplitChild {
-            group: child.group,
-            parent: child.parent,
-            index: to_js_number(child.applied.index),
-            term: to_js_number(child.applied.term),
-            time: to_js_number(child.applied.time),
-            revision: to_js_number(child.applied.revision),
-            conf: Uint8Array::new(child.conf),
-        }
-    }
-}
-
-/// A group's key range and size.
-#[napi(object)]
-pub struct EngineDescriptor {
-    /// The inclusive lower bound. Empty means unbounded.
-    pub start: Uint8Array,
-    /// The exclusive upper bound. Empty means unbounded.
-    pub end: Uint8Array,
-    /// True if the group holds system keys (cluster metadata) rather than client data.
-    pub system: bool,
-    /// The approximate size of the keys and values on disk.
-    pub bytes: f64,
-}
-
-impl From<(KeyRange, u64)> for EngineDescriptor {
-    fn from((key_range, bytes): (KeyRange, u64)) -> EngineDescriptor {
-        EngineDescriptor {
-            start: Uint8Array::new(key_range.start),
-            end: Uint8Array::new(key_range.end),
-            system: key_range.system,
-            bytes: to_js_number(bytes),
-        }
-    }
-}
-
-/// A lock of a cross-shard transaction (two-phase commit), in which this group is a participant or
-/// the coordinator.
-#[napi(object)]
-pub struct EngineTxnLock {
-    /// The lock's unique 16-byte id, which the TypeScript code calls its name.
-    pub name: Uint8Array,
-    /// The coordinator's group id.
-    pub coordinator: u32,
-    /// The lowest locked key. A participant's lock covers only the keys in its own range.
-    pub first: Uint8Array,
-    /// The highest locked key.
-    pub last: Uint8Array,
-}
-
-impl From<TxnLockInfo> for EngineTxnLock {
-    fn from(lock: TxnLockInfo) -> EngineTxnLock {
-        let [first, last] = lock.key_bounds.map(Uint8Array::new);
-        EngineTxnLock {
-            name: Uint8Array::new(lock.lock_id.to_vec()),
-            coordinator: lock.coordinator,
-            first,
-            last,
-        }
-    }
-}
-
-/// The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
-/// from being created again.
-#[napi(object)]
-pub struct EngineTombstone {
-    pub group: u32,
-    /// The removed replica's id. This is not a node id: each replica that is added to a group gets
-    /// a higher id than the earlier ones. The tombstone also applies to all lower ids.
-    pub replica_id: f64,
-}
-
 #[napi]
 impl Engine {
     /// Returns the group's key range and size, or null if the group has not applied an entry or
     /// installed a snapshot on this node. Allocates.
     #[napi(catch_unwind)]
-    pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>, ErrorCode> {
-        let descriptor = self.handle.key_range_and_size(group).map_err(to_js_error)?;
+    pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>> {
+        let descriptor = self
+            .handle
+            .with_store(|store| store.key_range_and_size(group))?;
         Ok(descriptor.map(EngineDescriptor::from))
     }
 
     /// Returns the transaction locks in the group's applied state. Allocates.
     #[napi(catch_unwind)]
-    pub fn transaction_locks(&self, group: u32) -> Result<Vec<EngineTxnLock>, ErrorCode> {
-        let locks = self.handle.transaction_locks(group).map_err(to_js_error)?;
+    pub fn transaction_locks(&self, group: u32) -> Result<Vec<EngineTxnLock>> {
+        let locks = self.handle.with_store(|store| store.txn_locks(group))?;
         Ok(locks.into_iter().map(EngineTxnLock::from).collect())
     }
 
     /// Returns the groups that splits have created since the previous call. Allocates.
     #[napi(catch_unwind)]
-    pub fn take_split_children(&self) -> Result<Vec<EngineSplitChild>, ErrorCode> {
-        let children = self.handle.take_split_children().map_err(to_js_error)?;
+    pub fn take_split_children(&self) -> Result<Vec<EngineSplitChild>> {
+        let children = self.handle.take_split_children()?;
         Ok(children.into_iter().map(EngineSplitChild::from).collect())
     }
 
     /// Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
     /// In that case, `descriptor` may already return the parent's reduced range.
     #[napi(catch_unwind)]
-    pub fn has_unreported_split_child(&self) -> Result<bool, ErrorCode> {
-        self.handle
-            .has_unreported_split_child()
-            .map_err(to_js_error)
+    pub fn has_unreported_split_child(&self) -> Result<bool> {
+        Ok(self.handle.has_unreported_split_child()?)
     }
 
     /// Permanently removes this node's replica of the group, and records a tombstone for all
     /// replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
     /// removal is durable, `takeResponses` returns an empty response with that tag.
     #[napi(catch_unwind)]
-    pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<(), ErrorCode> {
-        self.handle
-            .remove_group(group, to_u64("replicaId", replica_id)?, tag)
-            .map_err(to_js_error)
+    pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<()> {
+        let replica_id = to_u64("replicaId", replica_id)?;
+        let request = SnapshotRequest::RemoveReplica { group, replica_id };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Returns the tombstones of all removed replicas. Allocates.
     #[napi(catch_unwind)]
-    pub fn tombstones(&self) -> Result<Vec<EngineTombstone>, ErrorCode> {
-        let tombstones = self.handle.tombstones().map_err(to_js_error)?;
+    pub fn tombstones(&self) -> Result<Vec<EngineTombstone>> {
+        let tombstones = self.handle.with_store(Store::removed_replicas)?;
         let tombstones = tombstones
             .into_iter()
             .map(|(group, replica_id)| EngineTombstone {
@@ -530,12 +420,7 @@ impl Engine {
     /// number of commands, not counting sub-commands such as those of a transaction, or the negated
     /// wire code of the error.
     #[napi(catch_unwind)]
-    pub fn verify_batch(
-        &self,
-        bytes: Uint8ArraySlice<'_>,
-        start: u32,
-        end: u32,
-    ) -> Result<i32, ErrorCode> {
+    pub fn verify_batch(&self, bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<i32> {
         let batch = input_slice(&bytes, start, end)?;
         Ok(match eraft_core::command::verify_batch(batch) {
             Ok(summary) => summary.command_count as i32,
@@ -564,7 +449,7 @@ impl Engine {
         time: f64,
         first_revision: f64,
         count: u32,
-    ) -> Result<u32, ErrorCode> {
+    ) -> Result<u32> {
         let header = Header {
             kind,
             group,
@@ -604,7 +489,7 @@ impl Engine {
         start: u32,
         end: u32,
         mut out: Float64ArraySlice<'_>,
-    ) -> Result<i64, ErrorCode> {
+    ) -> Result<i64> {
         let mut remaining = input_slice(&buffer, start, end)?;
         let total_bytes = remaining.len();
         // SAFETY: see `convert::output_slice`. `out` does not overlap `buffer`, because ts/storage
@@ -653,7 +538,7 @@ impl Engine {
         end: u32,
         hard_states: Float64ArraySlice<'_>,
         hard_state_count: u32,
-    ) -> Result<f64, ErrorCode> {
+    ) -> Result<f64> {
         let states = hard_states
             .get(..hard_state_count as usize * 4)
             .ok_or_else(|| {
@@ -662,31 +547,22 @@ impl Engine {
         let states = states
             .chunks_exact(4)
             .map(parse_hard_state)
-            .collect::<JsResult<Vec<_>>>()?;
-        self.handle
-            .submit(input_slice(&buffer, start, end)?, states)
-            .map(to_js_number)
-            .map_err(to_js_error)
+            .collect::<Result<Vec<_>>>()?;
+        let records = input_slice(&buffer, start, end)?;
+        Ok(to_js_number(self.handle.submit(records, states)?))
     }
 
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
-    pub fn start_write(&self) -> Result<(), ErrorCode> {
-        self.handle.start_wal_write().map_err(to_js_error)
+    pub fn start_write(&self) -> Result<()> {
+        Ok(self.handle.start_wal_write()?)
     }
 
     /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
     #[napi(catch_unwind)]
-    pub fn save_conf(
-        &self,
-        group: u32,
-        index: f64,
-        conf: Uint8ArraySlice<'_>,
-    ) -> Result<f64, ErrorCode> {
-        self.handle
-            .save_conf(group, to_u64("index", index)?, &conf)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn save_conf(&self, group: u32, index: f64, conf: Uint8ArraySlice<'_>) -> Result<f64> {
+        let index = to_u64("index", index)?;
+        Ok(to_js_number(self.handle.save_conf(group, index, &conf)?))
     }
 
     /// Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
@@ -702,17 +578,11 @@ impl Engine {
         max_bytes: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
-    ) -> Result<i64, ErrorCode> {
+    ) -> Result<i64> {
         let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
-        self.handle
-            .read_tail(
-                group,
-                from,
-                to,
-                max_bytes as usize,
-                output_slice(&mut out, out_start)?,
-            )
-            .map_err(to_js_error)
+        let out = output_slice(&mut out, out_start)?;
+        let bytes_max = max_bytes as usize;
+        Ok(self.handle.read_tail(group, from, to, bytes_max, out)?)
     }
 
     /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
@@ -725,50 +595,46 @@ impl Engine {
         to: f64,
         max_bytes: u32,
         tag: u32,
-    ) -> Result<(), ErrorCode> {
-        let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
-        self.handle
-            .fetch_records(group, from, to, max_bytes as usize, tag)
-            .map_err(to_js_error)
+    ) -> Result<()> {
+        let request = ReadRequest::LogEntries {
+            group,
+            from: to_u64("from", from)?,
+            to: to_u64("to", to)?,
+            bytes_max: max_bytes as usize,
+        };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
     /// not flushed to disk.
     #[napi(catch_unwind)]
-    pub fn allow_compaction(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
-        self.handle
-            .allow_compaction(group, to_u64("index", index)?)
-            .map_err(to_js_error)
+    pub fn allow_compaction(&self, group: u32, index: f64) -> Result<()> {
+        let index = to_u64("index", index)?;
+        Ok(self.handle.allow_compaction(group, index)?)
     }
 
     /// Returns the state of the group's log, counting only the writes that have been synced to
     /// disk. Allocates a JavaScript object.
     #[napi(catch_unwind)]
-    pub fn durable(&self, group: u32) -> Result<EngineDurable, ErrorCode> {
-        self.handle
-            .durable_log(group)
-            .map(EngineDurable::from)
-            .map_err(to_js_error)
+    pub fn durable(&self, group: u32) -> Result<EngineDurable> {
+        Ok(EngineDurable::from(self.handle.durable_log(group)?))
     }
 
     /// Durably marks the group's damaged log as repaired: its peers have resent everything that
     /// this replica may have acknowledged. Blocks until the mark is on disk.
     #[napi(catch_unwind)]
-    pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
-        self.handle.set_repaired(group).map_err(to_js_error)
+    pub fn set_repaired(&self, group: u32) -> Result<()> {
+        Ok(self.handle.set_repaired(group)?)
     }
 
     /// Returns the index just before the first entry that the log still holds.
     #[napi(catch_unwind)]
-    pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.handle
-            .compacted_index(group)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn compacted(&self, group: u32) -> Result<f64> {
+        Ok(to_js_number(self.handle.compacted_index(group)?))
     }
 }
 
-fn parse_hard_state(fields: &[f64]) -> JsResult<(u32, HardState)> {
+fn parse_hard_state(fields: &[f64]) -> Result<(u32, HardState)> {
     let to_u32 = |name: &str, value: f64| {
         let value = to_u64(name, value)?;
         u32::try_from(value).map_err(|_| bad_request(format!("{name} is {value}, above 2^32 - 1")))
@@ -785,53 +651,7 @@ fn parse_hard_state(fields: &[f64]) -> JsResult<(u32, HardState)> {
 // `tag`, a request id that the caller chooses, is asynchronous: its response arrives through
 // `takeResponses` with that tag.
 
-/// A complete snapshot in the data directory.
-#[napi(object)]
-pub struct EngineSnapshot {
-    /// A random id, as 32 hexadecimal digits.
-    pub id: String,
-    pub index: f64,
-    pub term: f64,
-    /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
-    /// (The core crate calls these units *parts*.)
-    pub chunks: u32,
-    /// The size of the whole file.
-    pub bytes: f64,
-    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
-    /// leader stores in each entry.
-    pub time: f64,
-    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
-    pub next_revision: f64,
-    pub conf_index: f64,
-    /// The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved.
-    pub conf: Uint8Array,
-    /// The key range is `start..end`. An empty bound is unbounded.
-    pub start: Uint8Array,
-    pub end: Uint8Array,
-    /// True if the range holds cluster metadata instead of client keys.
-    pub system: bool,
-}
-
-impl From<SnapshotInfo> for EngineSnapshot {
-    fn from(info: SnapshotInfo) -> EngineSnapshot {
-        EngineSnapshot {
-            id: info.id.iter().map(|byte| format!("{byte:02x}")).collect(),
-            index: to_js_number(info.index),
-            term: to_js_number(info.term),
-            chunks: info.part_count,
-            bytes: to_js_number(info.bytes),
-            time: to_js_number(info.time),
-            next_revision: to_js_number(info.next_revision),
-            conf_index: to_js_number(info.conf_index),
-            conf: Uint8Array::new(info.conf),
-            start: Uint8Array::new(info.key_range.start),
-            end: Uint8Array::new(info.key_range.end),
-            system: info.key_range.system,
-        }
-    }
-}
-
-fn parse_snapshot_id(text: &str) -> JsResult<SnapshotId> {
+fn parse_snapshot_id(text: &str) -> Result<SnapshotId> {
     parse_id(text).ok_or_else(|| {
         bad_request(format!(
             "invalid snapshot id '{text}': expected 32 hexadecimal digits"
@@ -844,35 +664,44 @@ impl Engine {
     /// Creates a snapshot of the applied state in the background. An empty response with `tag`
     /// arrives when it is durable, or immediately if the latest snapshot is up to date.
     #[napi(catch_unwind)]
-    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.create_snapshot(group, tag).map_err(to_js_error)
+    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<()> {
+        let request = SnapshotRequest::Create { group };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Writes the applied state to a snapshot file that is kept for the operator. The response with
     /// `tag` is the file's path within the data directory.
     #[napi(catch_unwind)]
-    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.archive_state(group, tag).map_err(to_js_error)
+    pub fn archive_state(&self, group: u32, tag: u32) -> Result<()> {
+        let request = SnapshotRequest::Archive { group };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Starts a digest of the group's applied state. Returns the applied index that it describes.
     #[napi(catch_unwind)]
-    pub fn start_digest(&self, group: u32) -> Result<f64, ErrorCode> {
-        let index = self.handle.start_digest(group).map_err(to_js_error)?;
+    pub fn start_digest(&self, group: u32) -> Result<f64> {
+        let index = self
+            .handle
+            .try_with_store(|store| Ok(store.start_digest(group)))?;
         Ok(to_js_number(index))
     }
 
     /// Performs one step of the group's digest in the background. The response with `tag` is the
     /// digest, or is empty if more steps remain.
     #[napi(catch_unwind)]
-    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.advance_digest(group, tag).map_err(to_js_error)
+    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<()> {
+        let digest = self
+            .handle
+            .with_store(|store| store.started_digest(group))?;
+        let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
+        let request = SnapshotRequest::AdvanceDigest(digest);
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
     #[napi(catch_unwind)]
-    pub fn stop_digest(&self, group: u32) -> Result<(), ErrorCode> {
-        self.handle.stop_digest(group).map_err(to_js_error)
+    pub fn stop_digest(&self, group: u32) -> Result<()> {
+        Ok(self.handle.with_store(|store| store.stop_digest(group))?)
     }
 
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
@@ -880,55 +709,56 @@ impl Engine {
     /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
     /// u32.
     #[napi(catch_unwind)]
-    pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<(), ErrorCode> {
-        self.handle
-            .open_stream(group, to_u64("crossShardId", cross_shard_id)?, tag)
-            .map_err(to_js_error)
+    pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<()> {
+        let request = SnapshotRequest::OpenStream {
+            group,
+            cross_shard_snapshot_id: to_u64("crossShardId", cross_shard_id)?,
+        };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
     #[napi(catch_unwind)]
-    pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.read_stream(stream, tag).map_err(to_js_error)
+    pub fn read_stream(&self, stream: u32, tag: u32) -> Result<()> {
+        let request = SnapshotRequest::ReadStream { stream_id: stream };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Closes a stream. An open stream keeps RocksDB from discarding overwritten data.
     #[napi(catch_unwind)]
-    pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
-        self.handle.close_stream(stream).map_err(to_js_error)
+    pub fn close_stream(&self, stream: u32) -> Result<()> {
+        Ok(self.handle.close_stream(stream)?)
     }
 
     /// Returns the snapshot that the group created or received most recently, or null if there is
     /// none. Allocates a JavaScript object.
     #[napi(catch_unwind)]
-    pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
-        let latest = self.handle.latest_snapshot(group).map_err(to_js_error)?;
+    pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>> {
+        let latest = self.handle.latest_snapshot(group)?;
         Ok(latest.map(EngineSnapshot::from))
     }
 
     /// Protects a snapshot from deletion until a matching `releaseSnapshot`. Holds are counted.
     /// Returns false if the snapshot no longer exists.
     #[napi(catch_unwind)]
-    pub fn hold_snapshot(&self, id: String) -> Result<bool, ErrorCode> {
-        self.handle
-            .hold_snapshot(&parse_snapshot_id(&id)?)
-            .map_err(to_js_error)
+    pub fn hold_snapshot(&self, id: String) -> Result<bool> {
+        Ok(self.handle.hold_snapshot(&parse_snapshot_id(&id)?)?)
     }
 
     #[napi(catch_unwind)]
-    pub fn release_snapshot(&self, id: String) -> Result<(), ErrorCode> {
-        self.handle
-            .release_snapshot(&parse_snapshot_id(&id)?)
-            .map_err(to_js_error)
+    pub fn release_snapshot(&self, id: String) -> Result<()> {
+        Ok(self.handle.release_snapshot(&parse_snapshot_id(&id)?)?)
     }
 
     /// Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
     /// `takeResponses` with `tag`.
     #[napi(catch_unwind)]
-    pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle
-            .read_snapshot_part(&parse_snapshot_id(&id)?, chunk, tag)
-            .map_err(to_js_error)
+    pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<()> {
+        let request = ReadRequest::SnapshotPart {
+            id: parse_snapshot_id(&id)?,
+            part_number: chunk,
+        };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
@@ -945,7 +775,7 @@ impl Engine {
         chunks: u32,
         bytes: f64,
         tag: u32,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<()> {
         let announcement = Announcement {
             index: to_u64("index", index)?,
             term: to_u64("term", term)?,
@@ -953,9 +783,11 @@ impl Engine {
             part_count: chunks,
             bytes: to_u64("bytes", bytes)?,
         };
-        self.handle
-            .receive_snapshot(group, announcement, tag)
-            .map_err(to_js_error)
+        let request = SnapshotRequest::BeginReceive {
+            group,
+            announcement,
+        };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Copies buffer[start..end) as one chunk of the snapshot that the group is receiving. The
@@ -970,10 +802,13 @@ impl Engine {
         start: u32,
         end: u32,
         tag: u32,
-    ) -> Result<(), ErrorCode> {
-        self.handle
-            .receive_part(group, chunk, input_slice(&buffer, start, end)?, tag)
-            .map_err(to_js_error)
+    ) -> Result<()> {
+        let request = SnapshotRequest::ReceivePart {
+            group,
+            part_number: chunk,
+            bytes: input_slice(&buffer, start, end)?.to_vec(),
+        };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
@@ -988,20 +823,18 @@ impl Engine {
         conf_index: f64,
         conf: Uint8ArraySlice<'_>,
         tag: u32,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<()> {
         let conf = match conf.is_empty() {
             true => None,
             false => Some((to_u64("confIndex", conf_index)?, conf.to_vec())),
         };
-        self.handle
-            .install_snapshot(
-                group,
-                to_u64("index", index)?,
-                to_u64("term", term)?,
-                conf,
-                tag,
-            )
-            .map_err(to_js_error)
+        let request = SnapshotRequest::Install {
+            group,
+            index: to_u64("index", index)?,
+            term: to_u64("term", term)?,
+            conf,
+        };
+        Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
 
     /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
@@ -1016,15 +849,15 @@ impl Engine {
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
         keep_remaining_ttls: bool,
-    ) -> Result<AsyncTask<RestoreTask>, ErrorCode> {
-        Ok(AsyncTask::new(RestoreTask {
-            file: PathBuf::from(file),
-            conf: conf.to_vec(),
-            deadlines: match keep_remaining_ttls {
-                true => Deadlines::Remaining,
-                false => Deadlines::Absolute,
-            },
-            options: Some(options.into_core()?),
+    ) -> Result<AsyncTask<Blocking<()>>> {
+        let conf = conf.to_vec();
+        let options = options.into_core()?;
+        let deadlines = match keep_remaining_ttls {
+            true => Deadlines::Remaining,
+            false => Deadlines::Absolute,
+        };
+        Ok(Blocking::spawn(move || {
+            engine::restore_data_dir(Path::new(&file), conf, deadlines, options)
         }))
     }
 
@@ -1046,13 +879,15 @@ impl Engine {
         snapshots: Vec<String>,
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
-    ) -> Result<AsyncTask<RecoverTask>, ErrorCode> {
+    ) -> Result<AsyncTask<Blocking<String>>> {
         let snapshots = snapshots.iter().map(|id| parse_snapshot_id(id));
-        Ok(AsyncTask::new(RecoverTask {
-            token,
-            snapshots: snapshots.collect::<JsResult<_>>()?,
-            conf: conf.to_vec(),
-            options: Some(options.into_core()?),
+        let snapshots = snapshots.collect::<Result<Vec<_>>>()?;
+        let conf = conf.to_vec();
+        let options = options.into_core()?;
+        Ok(Blocking::spawn(move || {
+            let survivor = CoreEngine::find(token).ok_or_else(EngineError::closed)?;
+            let old_data_dir = survivor.recover_data_dir(&snapshots, conf, options)?;
+            Ok(old_data_dir.display().to_string())
         }))
     }
 
@@ -1062,10 +897,8 @@ impl Engine {
     /// Rejects with ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO, or ERAFT_CONFIG if the path
     /// is none of these kinds.
     #[napi(catch_unwind, ts_return_type = "Promise<string>")]
-    pub fn inspect_files(path: String) -> AsyncTask<InspectTask> {
-        AsyncTask::new(InspectTask {
-            path: PathBuf::from(path),
-        })
+    pub fn inspect_files(path: String) -> AsyncTask<Blocking<String>> {
+        Blocking::spawn(move || engine::inspect_files(Path::new(&path)))
     }
 }
 
@@ -1085,10 +918,8 @@ impl Engine {
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
-    pub fn execute(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
-        self.handle
-            .execute(group, to_u64("to", to)?)
-            .map_err(to_js_error)
+    pub fn execute(&self, group: u32, to: f64) -> Result<bool> {
+        Ok(self.handle.execute(group, to_u64("to", to)?)?)
     }
 
     /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
@@ -1100,26 +931,15 @@ impl Engine {
     ///
     /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
     #[napi(catch_unwind)]
-    pub fn apply(
-        &self,
-        group: u32,
-        to: f64,
-        want_results: bool,
-        is_urgent: bool,
-    ) -> Result<bool, ErrorCode> {
+    pub fn apply(&self, group: u32, to: f64, want_results: bool, is_urgent: bool) -> Result<bool> {
         let to = to_u64("to", to)?;
-        let applied = if is_urgent {
-            self.handle.apply(group, to, want_results)
-        } else {
-            self.handle.apply_deferred(group, to, want_results)
-        };
-        applied.map_err(to_js_error)
+        Ok(self.handle.apply(group, to, want_results, is_urgent)?)
     }
 
     /// Wakes the apply thread to start the non-urgent work that `apply` has queued. Does not wait.
     #[napi(catch_unwind)]
-    pub fn start_deferred_apply(&self) -> Result<(), ErrorCode> {
-        self.handle.start_deferred_apply().map_err(to_js_error)
+    pub fn start_deferred_apply(&self) -> Result<()> {
+        Ok(self.handle.start_deferred_apply()?)
     }
 
     /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
@@ -1127,11 +947,7 @@ impl Engine {
     /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
     /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
     #[napi(catch_unwind)]
-    pub fn take_results(
-        &self,
-        mut out: Uint8ArraySlice<'_>,
-        out_start: u32,
-    ) -> Result<i64, ErrorCode> {
+    pub fn take_results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64> {
         Ok(self.handle.take_results(output_slice(&mut out, out_start)?))
     }
 
@@ -1149,14 +965,14 @@ impl Engine {
         end: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
-    ) -> Result<i64, ErrorCode> {
+    ) -> Result<i64> {
         check_disjoint(&buffer, &out)?;
         let outcome = self.handle.read(
             group,
             input_slice(&buffer, start, end)?,
             output_slice(&mut out, out_start)?,
         );
-        Ok(match outcome.map_err(to_js_error)? {
+        Ok(match outcome? {
             ReadOutcome::Written(bytes) => bytes as i64,
             ReadOutcome::NeedsBytes(bytes) => -(bytes as i64),
         })
@@ -1172,24 +988,19 @@ impl Engine {
         buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
-    ) -> Result<(), ErrorCode> {
-        self.handle
-            .scan(group, tag, input_slice(&buffer, start, end)?)
-            .map_err(to_js_error)
+    ) -> Result<()> {
+        let request = input_slice(&buffer, start, end)?.to_vec();
+        let request = ReadRequest::Scan { group, request };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Requests one page of the group's change log, the recent writes from which watches are
     /// served. The ChangePage arrives through `takeResponses` with `tag`.
     #[napi(catch_unwind)]
-    pub fn read_changes(
-        &self,
-        group: u32,
-        tag: u32,
-        request: Uint8ArraySlice<'_>,
-    ) -> Result<(), ErrorCode> {
-        self.handle
-            .read_changes(group, tag, &request)
-            .map_err(to_js_error)
+    pub fn read_changes(&self, group: u32, tag: u32, request: Uint8ArraySlice<'_>) -> Result<()> {
+        let request = request.to_vec();
+        let request = ReadRequest::Changes { group, request };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Adds up the sizes of keys and values from the key `first` on, until the total reaches about
@@ -1202,24 +1013,30 @@ impl Engine {
         tag: u32,
         first: Uint8ArraySlice<'_>,
         bytes: u32,
-    ) -> Result<(), ErrorCode> {
-        self.handle
-            .measure_size(group, tag, &first, bytes as usize)
-            .map_err(to_js_error)
+    ) -> Result<()> {
+        let request = ReadRequest::MeasureSize {
+            group,
+            start_key: first.to_vec(),
+            bytes: bytes as usize,
+        };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
     /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
-    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.handle.find_expired(group, tag).map_err(to_js_error)
+    pub fn find_expired(&self, group: u32, tag: u32) -> Result<()> {
+        let request = ReadRequest::Expired { group };
+        Ok(self.handle.submit_read(request, tag)?)
     }
 
     /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
     /// The time is in log time, the replicated clock that log entries carry.
     #[napi(catch_unwind)]
-    pub fn next_expiry(&self, group: u32) -> Result<f64, ErrorCode> {
-        let expiry = self.handle.next_expiry(group).map_err(to_js_error)?;
+    pub fn next_expiry(&self, group: u32) -> Result<f64> {
+        let expiry = self
+            .handle
+            .with_store(|store| store.earliest_expiry(group))?;
         Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
     }
 
@@ -1231,11 +1048,10 @@ impl Engine {
         &self,
         snapshot_id: f64,
         group: u32,
-    ) -> Result<Vec<EngineTxnLock>, ErrorCode> {
-        let locks = self
-            .handle
-            .pin_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?, group)
-            .map_err(to_js_error)?;
+    ) -> Result<Vec<EngineTxnLock>> {
+        let id = to_u64("snapshotId", snapshot_id)?;
+        let pin = |store: &Store| store.pin_cross_shard_snapshot(id, group);
+        let locks = self.handle.try_with_store(pin)?;
         Ok(locks.into_iter().map(EngineTxnLock::from).collect())
     }
 
@@ -1248,12 +1064,12 @@ impl Engine {
         coordinator: u32,
         lock_id: Uint8ArraySlice<'_>,
         chunk_index: u32,
-    ) -> Result<Uint8Array, ErrorCode> {
-        let snapshot_id = to_u64("snapshotId", snapshot_id)?;
-        self.handle
-            .pinned_write_set(snapshot_id, coordinator, &lock_id, chunk_index as usize)
-            .map(Uint8Array::new)
-            .map_err(to_js_error)
+    ) -> Result<Uint8Array> {
+        let id = to_u64("snapshotId", snapshot_id)?;
+        let chunk = self.handle.try_with_store(|store| {
+            store.pinned_write_set(id, coordinator, &lock_id, chunk_index as usize)
+        })?;
+        Ok(Uint8Array::new(chunk))
     }
 
     /// Makes the group's part of a cross-shard snapshot show a chunk from `pinnedWriteSet`.
@@ -1263,26 +1079,26 @@ impl Engine {
         snapshot_id: f64,
         group: u32,
         chunk: Uint8ArraySlice<'_>,
-    ) -> Result<(), ErrorCode> {
-        self.handle
-            .resolve_pinned_lock(to_u64("snapshotId", snapshot_id)?, group, &chunk)
-            .map_err(to_js_error)
+    ) -> Result<()> {
+        let id = to_u64("snapshotId", snapshot_id)?;
+        let resolve = |store: &Store| store.resolve_pinned_lock(id, group, &chunk);
+        Ok(self.handle.try_with_store(resolve)?)
     }
 
     /// Releases a cross-shard snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
-    pub fn close_cross_shard_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
-        self.handle
-            .close_cross_shard_snapshot(to_u64("snapshotId", snapshot_id)?)
-            .map_err(to_js_error)
+    pub fn close_cross_shard_snapshot(&self, snapshot_id: f64) -> Result<()> {
+        let id = to_u64("snapshotId", snapshot_id)?;
+        let close = |store: &Store| store.close_cross_shard_snapshot(id);
+        Ok(self.handle.with_store(close)?)
     }
 
     /// Releases a scan's read snapshot. Unknown ids are ignored.
     #[napi(catch_unwind)]
-    pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<(), ErrorCode> {
-        self.handle
-            .close_scan_snapshot(to_u64("snapshotId", snapshot_id)?)
-            .map_err(to_js_error)
+    pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<()> {
+        let id = to_u64("snapshotId", snapshot_id)?;
+        let close = |store: &Store| store.close_scan_snapshot(id);
+        Ok(self.handle.with_store(close)?)
     }
 
     /// Takes the responses to asynchronous requests such as `read` and `scan`. Each is { length
@@ -1291,11 +1107,7 @@ impl Engine {
     /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
     /// needed.
     #[napi(catch_unwind)]
-    pub fn take_responses(
-        &self,
-        mut out: Uint8ArraySlice<'_>,
-        out_start: u32,
-    ) -> Result<i64, ErrorCode> {
+    pub fn take_responses(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64> {
         Ok(self
             .handle
             .take_responses(output_slice(&mut out, out_start)?))
@@ -1310,45 +1122,38 @@ impl Engine {
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
-    ) -> Result<i64, ErrorCode> {
+    ) -> Result<i64> {
         check_disjoint(&key, &out)?;
-        self.handle
-            .get_cached(group, &key, output_slice(&mut out, 0)?)
-            .map_err(to_js_error)
+        Ok(self
+            .handle
+            .get_cached(group, &key, output_slice(&mut out, 0)?)?)
     }
 
     /// Returns the index of the last executed entry.
     #[napi(catch_unwind)]
-    pub fn executed(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.handle
-            .executed(group)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn executed(&self, group: u32) -> Result<f64> {
+        Ok(to_js_number(self.handle.group_progress(group)?.executed))
     }
 
     /// Returns the index of the last entry written to RocksDB.
     #[napi(catch_unwind)]
-    pub fn applied(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.handle
-            .applied(group)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn applied(&self, group: u32) -> Result<f64> {
+        Ok(to_js_number(self.handle.group_progress(group)?.applied))
     }
 
     /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
     #[napi(catch_unwind)]
-    pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.handle
-            .revision(group)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn revision(&self, group: u32) -> Result<f64> {
+        Ok(to_js_number(self.handle.group_progress(group)?.revision))
     }
 
     /// Returns the cluster id in the group's applied state as 32 hexadecimal digits, or an empty
     /// string if the cluster has no id yet.
     #[napi(catch_unwind)]
-    pub fn cluster_id(&self, group: u32) -> Result<String, ErrorCode> {
-        let cluster = self.handle.cluster_id(group).map_err(to_js_error)?;
+    pub fn cluster_id(&self, group: u32) -> Result<String> {
+        let cluster = self
+            .handle
+            .with_store(|store| store.applied(group).cluster_id)?;
         Ok(match cluster == [0; 16] {
             true => String::new(),
             false => Hex(&cluster).to_string(),
@@ -1358,20 +1163,18 @@ impl Engine {
     /// Returns the last index that the store has flushed to disk. The log may be compacted up to
     /// it.
     #[napi(catch_unwind)]
-    pub fn flushed(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.handle
-            .flushed(group)
-            .map(to_js_number)
-            .map_err(to_js_error)
+    pub fn flushed(&self, group: u32) -> Result<f64> {
+        let index = self.handle.with_store(|store| store.flushed_index(group))?;
+        Ok(to_js_number(index))
     }
 
     /// Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
     /// and may wait for the disk.
     #[napi(catch_unwind)]
-    pub fn digest(&self, group: u32) -> Result<EngineDigest, ErrorCode> {
-        let (applied, digest) = self.handle.digest(group).map_err(to_js_error)?;
+    pub fn digest(&self, group: u32) -> Result<EngineDigest> {
+        let (applied, digest) = self.handle.try_with_store(|store| store.digest(group))?;
         Ok(EngineDigest {
-            applied: to_js_number(applied),
+            applied: to_js_number(applied.index),
             digest,
         })
     }
@@ -1379,42 +1182,15 @@ impl Engine {
     /// Fault injection: flips a bit of a key's value, without a log entry. Returns false if the
     /// group has no such key, or its value is empty. Waits for the disk.
     #[napi(catch_unwind)]
-    pub fn alter_value(&self, group: u32, key: String) -> Result<bool, ErrorCode> {
-        self.handle
-            .alter_value(group, key.as_bytes())
-            .map_err(to_js_error)
+    pub fn alter_value(&self, group: u32, key: String) -> Result<bool> {
+        let alter = |store: &Store| store.alter_value(group, key.as_bytes());
+        Ok(self.handle.try_with_store(alter)?)
     }
 
     /// Starts a flush of RocksDB's memtables. The `flushCount` that `Engine.poll` returns counts
     /// completed flushes.
     #[napi(catch_unwind)]
-    pub fn flush(&self) -> Result<(), ErrorCode> {
-        self.handle.flush().map_err(to_js_error)
-    }
-}
-
-pub struct OpenTask {
-    options: Option<Options>,
-    notify: Option<Notify>,
-}
-
-impl Task for OpenTask {
-    type Output = std::result::Result<Arc<EngineHandle>, EngineError>;
-    type JsValue = Engine;
-
-    fn compute(&mut self) -> Result<Self::Output> {
-        let (options, notify) = (self.options.take(), self.notify.take());
-        Ok(catch_panic(|| {
-            let options = options.ok_or_else(EngineError::closed)?;
-            let engine = CoreEngine::open(options)?;
-            EngineHandle::new(engine, notify).map(Arc::new)
-        }))
-    }
-
-    fn resolve(&mut self, env: Env, output: Self::Output) -> Result<Engine> {
-        match output {
-            Ok(handle) => Engine::wrap(&env, handle, /* is_owner */ true),
-            Err(error) => Err(rejection(env, error)),
-        }
+    pub fn flush(&self) -> Result<()> {
+        Ok(self.handle.flush()?)
     }
 }

@@ -1,8 +1,8 @@
-//! The JavaScript objects that infrequent calls return: identity, recovered state, digests and
-//! statistics.
+//! The JavaScript objects that infrequent calls return.
 
-use eraft_core::engine::{GroupRecovery, Hex, Identity, Stats};
-use eraft_core::wal::DurableGroup;
+use eraft_core::engine::{GroupRecovery, Hex, Identity, SnapshotInfo};
+use eraft_core::store::{KeyRange, SplitChild, StoreStatus, TxnLockInfo};
+use eraft_core::wal::{DurableGroup, SYNC_BUCKET_MICROS, WalStatus};
 use napi::bindgen_prelude::{Float64Array, Uint8Array, Uint32Array};
 use napi_derive::napi;
 
@@ -192,10 +192,6 @@ pub struct EngineDigest {
 pub struct EngineStats {
     pub log_bytes: f64,
     pub log_segments: f64,
-    /// The bytes submitted to the WAL that are not yet durable.
-    pub log_queued_bytes: f64,
-    /// The bytes of recent log entries that are kept in memory.
-    pub log_tail_bytes: f64,
     pub sync_count: f64,
     /// The total duration of all WAL syncs.
     pub sync_micros: f64,
@@ -207,52 +203,167 @@ pub struct EngineStats {
     pub store_memtable_bytes: f64,
     pub store_cache_bytes: f64,
     pub store_keys_estimate: f64,
-    pub store_flushes_running: f64,
-    pub store_compactions_running: f64,
     pub store_compaction_pending_bytes: f64,
-    pub store_background_errors: f64,
-    /// The number of flushes that failed because the disk was full.
-    pub store_flush_disk_full_count: f64,
     /// True if RocksDB has slowed down or stopped writes.
     pub store_stalled: bool,
     /// The number of RocksDB snapshots that scans have pinned.
     pub store_read_snapshots: f64,
-    /// The number of client sessions, which deduplicate retried writes. Absent while the store is
-    /// busy applying entries.
-    pub store_sessions: Option<f64>,
 }
 
-impl From<&Stats> for EngineStats {
-    fn from(stats: &Stats) -> EngineStats {
-        let (log, store) = (&stats.log, &stats.store);
+impl From<(WalStatus, StoreStatus)> for EngineStats {
+    fn from((log, store): (WalStatus, StoreStatus)) -> EngineStats {
         EngineStats {
             log_bytes: to_js_number(log.bytes),
             log_segments: log.segments as f64,
-            log_queued_bytes: log.queued_bytes as f64,
-            log_tail_bytes: log.tail_bytes as f64,
             sync_count: to_js_number(log.sync_count),
             sync_micros: to_js_number(log.sync_micros),
-            sync_buckets: log
-                .sync_buckets
-                .iter()
-                .map(|&count| to_js_number(count))
-                .collect(),
-            sync_bucket_micros: eraft_core::wal::SYNC_BUCKET_MICROS
-                .iter()
-                .map(|&bound| to_js_number(bound))
-                .collect(),
+            sync_buckets: log.sync_buckets.map(to_js_number).into(),
+            sync_bucket_micros: SYNC_BUCKET_MICROS.map(to_js_number).into(),
             store_bytes: store.bytes as f64,
             store_memtable_bytes: store.memtable_bytes as f64,
             store_cache_bytes: store.cache_bytes as f64,
             store_keys_estimate: store.keys_estimate as f64,
-            store_flushes_running: store.flushes_running as f64,
-            store_compactions_running: store.compactions_running as f64,
             store_compaction_pending_bytes: store.compaction_pending_bytes as f64,
-            store_background_errors: store.background_errors as f64,
-            store_flush_disk_full_count: to_js_number(stats.flush_disk_full_count),
             store_stalled: store.stalled,
             store_read_snapshots: store.read_snapshots as f64,
-            store_sessions: store.sessions.map(to_js_number),
+        }
+    }
+}
+
+/// A group that a split has created on this node.
+#[napi(object)]
+pub struct EngineSplitChild {
+    pub group: u32,
+    /// The group that was split.
+    pub parent: u32,
+    /// The log index of the parent's entry that made the split. The child's log starts after it.
+    pub index: f64,
+    pub term: f64,
+    /// The log time at the split entry, in milliseconds. Log time is a clock that the leader stores
+    /// in each entry.
+    pub time: f64,
+    /// The last revision (a per-group command counter, as in etcd) assigned before the split.
+    pub revision: f64,
+    /// The child's initial Raft configuration, encoded.
+    pub conf: Uint8Array,
+}
+
+impl From<SplitChild> for EngineSplitChild {
+    fn from(child: SplitChild) -> EngineSplitChild {
+        EngineSplitChild {
+            group: child.group,
+            parent: child.parent,
+            index: to_js_number(child.applied.index),
+            term: to_js_number(child.applied.term),
+            time: to_js_number(child.applied.time),
+            revision: to_js_number(child.applied.revision),
+            conf: Uint8Array::new(child.conf),
+        }
+    }
+}
+
+/// A group's key range and size.
+#[napi(object)]
+pub struct EngineDescriptor {
+    /// The inclusive lower bound. Empty means unbounded.
+    pub start: Uint8Array,
+    /// The exclusive upper bound. Empty means unbounded.
+    pub end: Uint8Array,
+    /// True if the group holds system keys (cluster metadata) rather than client data.
+    pub system: bool,
+    /// The approximate size of the keys and values on disk.
+    pub bytes: f64,
+}
+
+impl From<(KeyRange, u64)> for EngineDescriptor {
+    fn from((key_range, bytes): (KeyRange, u64)) -> EngineDescriptor {
+        EngineDescriptor {
+            start: Uint8Array::new(key_range.start),
+            end: Uint8Array::new(key_range.end),
+            system: key_range.system,
+            bytes: to_js_number(bytes),
+        }
+    }
+}
+
+/// A lock of a cross-shard transaction (two-phase commit), in which this group is a participant or
+/// the coordinator.
+#[napi(object)]
+pub struct EngineTxnLock {
+    /// The lock's unique 16-byte id, which the TypeScript code calls its name.
+    pub name: Uint8Array,
+    /// The coordinator's group id.
+    pub coordinator: u32,
+    /// The lowest locked key. A participant's lock covers only the keys in its own range.
+    pub first: Uint8Array,
+    /// The highest locked key.
+    pub last: Uint8Array,
+}
+
+impl From<TxnLockInfo> for EngineTxnLock {
+    fn from(lock: TxnLockInfo) -> EngineTxnLock {
+        let [first, last] = lock.key_bounds.map(Uint8Array::new);
+        EngineTxnLock {
+            name: Uint8Array::new(lock.lock_id.to_vec()),
+            coordinator: lock.coordinator,
+            first,
+            last,
+        }
+    }
+}
+
+/// The tombstone of a replica: a durable mark that it was removed from this node, which keeps it
+/// from being created again.
+#[napi(object)]
+pub struct EngineTombstone {
+    pub group: u32,
+    /// The removed replica's id. This is not a node id: each replica that is added to a group gets
+    /// a higher id than the earlier ones. The tombstone also applies to all lower ids.
+    pub replica_id: f64,
+}
+
+/// A complete snapshot in the data directory.
+#[napi(object)]
+pub struct EngineSnapshot {
+    /// A random id, as 32 hexadecimal digits.
+    pub id: String,
+    pub index: f64,
+    pub term: f64,
+    /// The number of chunks to transfer. The file's header and trailer count as one chunk each.
+    /// (The core crate calls these units *parts*.)
+    pub chunks: u32,
+    /// The size of the whole file.
+    pub bytes: f64,
+    /// The log time at the last entry included, in milliseconds. Log time is a clock that the
+    /// leader stores in each entry.
+    pub time: f64,
+    /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
+    pub next_revision: f64,
+    pub conf_index: f64,
+    /// The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved.
+    pub conf: Uint8Array,
+    /// The key range is `start..end`. An empty bound is unbounded.
+    pub start: Uint8Array,
+    pub end: Uint8Array,
+    /// True if the range holds cluster metadata instead of client keys.
+    pub system: bool,
+}
+
+impl From<SnapshotInfo> for EngineSnapshot {
+    fn from(info: SnapshotInfo) -> EngineSnapshot {
+        EngineSnapshot {
+            id: Hex(&info.id).to_string(),
+            index: to_js_number(info.index),
+            term: to_js_number(info.term),
+            chunks: info.part_count,
+            bytes: to_js_number(info.bytes),
+            time: to_js_number(info.time),
+            next_revision: to_js_number(info.next_revision),
+            conf_index: to_js_number(info.conf_index),
+            conf: Uint8Array::new(info.conf),
+            start: Uint8Array::new(info.key_range.start),
+            end: Uint8Array::new(info.key_range.end),
+            system: info.key_range.system,
         }
     }
 }

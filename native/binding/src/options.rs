@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eraft_core::engine::{Compression, EngineError, ErrorCode, Options, parse_id};
 use napi_derive::napi;
 
-use crate::convert::{JsResult, to_js_error, to_u64};
+use crate::convert::{Exception, Result, to_u64};
 
 /// The options of `Engine.open`. Sizes are in bytes. All fields are required. Their defaults are in
 /// ts/storage/options.ts.
@@ -77,12 +77,12 @@ pub struct EngineOptions {
     pub read_snapshot_idle_ms: f64,
 }
 
-fn config_error(text: String) -> napi::Error<ErrorCode> {
-    to_js_error(EngineError::new(ErrorCode::Config, text))
+fn config_error(text: String) -> Exception {
+    EngineError::new(ErrorCode::Config, text).into()
 }
 
 impl EngineOptions {
-    pub fn into_core(self) -> JsResult<Options> {
+    pub fn into_core(self) -> Result<Options> {
         let to_usize = |name: &str, value: f64| to_u64(name, value).map(|bytes| bytes as usize);
         let bootstrap_id = match self.bootstrap_id.as_str() {
             "" => None,
@@ -143,28 +143,15 @@ impl EngineOptions {
     }
 }
 
-fn parse_directory_id(text: &str) -> JsResult<u64> {
+fn parse_directory_id(text: &str) -> Result<u64> {
     if text.is_empty() {
         // Zero makes the engine derive the id from `entropy`.
         return Ok(0);
     }
-    let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let directory_id = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
+    let directory_id = parse_id(text).map(u64::from_be_bytes);
     directory_id.ok_or_else(|| config_error("directoryId must be 16 hexadecimal digits".to_owned()))
 }
 
-fn parse_entropy(text: &str) -> JsResult<[u8; 32]> {
-    let invalid = || config_error("entropy must be 64 hexadecimal digits".to_owned());
-    let halves = text
-        .split_at_checked(32)
-        .filter(|(_, rest)| rest.len() == 32)
-        .ok_or_else(invalid)?;
-    let (first, second) = (
-        parse_id(halves.0).ok_or_else(invalid)?,
-        parse_id(halves.1).ok_or_else(invalid)?,
-    );
-    let mut bytes = [0; 32];
-    bytes[..16].copy_from_slice(&first);
-    bytes[16..].copy_from_slice(&second);
-    Ok(bytes)
+fn parse_entropy(text: &str) -> Result<[u8; 32]> {
+    parse_id(text).ok_or_else(|| config_error("entropy must be 64 hexadecimal digits".to_owned()))
 }

@@ -19,7 +19,7 @@ pub(crate) const FILES: Target = &[
         || text_samples(&["0123456789abcdef0123456789ABCDEF"]),
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
-            parse_id(&text)
+            parse_id::<16>(&text)
                 .map(|id| assert!(text.eq_ignore_ascii_case(&Hex(&id).to_string())))
                 .is_some()
         },

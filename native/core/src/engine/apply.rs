@@ -2,6 +2,11 @@
 //! in log order, which produces their results. The accumulated apply batch is *written* to RocksDB
 //! later.
 //!
+//! `ts/multiraft/log/applier.ts` decides *when* a replica asks for each step, and up to which
+//! index, because it knows what is committed and whether a client waits. This file decides *on
+//! which thread* a requested step runs, and retries it. It has no batching timer, and starts a
+//! write on its own only to bound memory, after a split or an expensive entry, and for a read.
+//!
 //! Both steps run inline on the caller's thread when they are cheap, and on the apply thread
 //! otherwise. `store/store.rs` explains why results may be returned before the write.
 //!
@@ -70,7 +75,7 @@ const ATTEMPTS_MAX: u32 = 5;
 
 /// The thread that executes a step.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Runner {
+pub(crate) enum Runner {
     /// The caller's thread, which never waits for the disk.
     Inline,
     ApplyThread,
@@ -87,26 +92,14 @@ impl Runner {
     }
 }
 
-/// The outcome of one unit of work.
-enum StepOutcome {
-    /// The job is complete.
-    Done,
-    /// Progress was made, and work remains.
-    Partial,
-    /// No progress: the work would block, or is too expensive for this thread.
-    Busy,
-    /// No progress: the disk is full, or a transient error occurred.
-    RetryLater,
-}
-
 /// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
 /// command's result, which must be equal on all replicas (safety rule 6, docs/design-safety.md).
 enum ApplyError {
-    /// The store cannot do the work now without blocking.
+    /// The work would block, or is too expensive for this thread.
     Busy,
     DiskFull,
     /// A retry may succeed.
-    Transient(String),
+    Transient(EngineError),
     /// A retry cannot succeed.
     Fatal(EngineError),
 }
@@ -237,11 +230,14 @@ impl Applier {
         if job.to <= job.group.executed.load(Ordering::Acquire) {
             return true;
         }
-        self.fits_inline(job)
-            && matches!(
-                self.execute_step(job, Runner::Inline),
-                Ok(StepOutcome::Done)
-            )
+        if !self.fits_inline(job) {
+            return false;
+        }
+        self.execute_step(job, Runner::Inline)
+            .unwrap_or_else(|error| {
+                let _ = self.check_retry(error, &mut job.attempts);
+                false
+            })
     }
 
     /// Returns true if the job's remaining entries are in memory and within the inline limit, and
@@ -297,17 +293,8 @@ impl Applier {
                 .is_ok()
     }
 
-    /// Body of the apply thread. Returns when the engine stops.
-    pub fn run(&self) {
-        self.run_as(Runner::ApplyThread);
-    }
-
-    /// Body of the expensive-entry thread. Returns when the engine stops.
-    pub fn run_expensive(&self) {
-        self.run_as(Runner::ExpensiveThread);
-    }
-
-    fn run_as(&self, runner: Runner) {
+    /// Body of the apply thread and of the expensive-entry thread. Returns when the engine stops.
+    pub fn run(&self, runner: Runner) {
         let mut backoff = BACKOFF_MIN;
         while !self.health.stopped() {
             match self.run_once(runner, /* may_wait */ true) {
@@ -364,14 +351,9 @@ impl Applier {
             pending.iter().for_each(|write| write.completions.wake());
             return true;
         };
-        let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
-        let mut attempts = pending
-            .iter()
-            .map(|write| write.attempts)
-            .max()
-            .unwrap_or(0);
-        match self.retry_or_fail(failure, &mut attempts, |reason| write_failed(&ids, reason)) {
-            Ok(_) => self.apply_queue.push_failed_writes(pending, attempts),
+        let mut attempts = pending.iter().map(|write| write.attempts).fold(0, u32::max);
+        match self.check_retry(failure, &mut attempts) {
+            Ok(()) => self.apply_queue.push_failed_writes(pending, attempts),
             Err(error) => self.health.fail(error),
         }
         false
@@ -399,79 +381,63 @@ impl Applier {
             return true;
         }
         let outcome = self.execute_step(&mut job, runner);
-        if runner == Runner::ExpensiveThread
-            && matches!(outcome, Ok(StepOutcome::Done | StepOutcome::Partial))
-        {
+        if runner == Runner::ExpensiveThread && outcome.is_ok() {
             // Write after each expensive entry. Only written entries are flushed, and a flush is
             // what keeps them from being executed again after a crash.
             self.apply_queue.push_urgent_write(job.pending_write());
         }
         match outcome {
-            Ok(StepOutcome::Done) => {
+            Ok(true) => {
                 if job.write_after {
                     self.apply_queue.push_write(job.pending_write());
                 }
                 job.completions.wake();
             }
-            Ok(StepOutcome::Partial) => {
+            Ok(false) => {
                 job.completions.wake();
                 self.apply_queue.push_remainder(job);
             }
-            Ok(StepOutcome::Busy) if runner == Runner::ApplyThread => {
+            Err(ApplyError::Busy) if runner == Runner::ApplyThread => {
                 self.apply_queue.push_expensive(job)
             }
-            Ok(StepOutcome::Busy | StepOutcome::RetryLater) => {
-                self.apply_queue.push_remainder(job);
-                return false;
-            }
-            Err(error) => self.health.fail(error),
+            Err(error) => match self.check_retry(error, &mut job.attempts) {
+                Ok(()) => {
+                    self.apply_queue.push_remainder(job);
+                    return false;
+                }
+                Err(error) => self.health.fail(error),
+            },
         }
         true
     }
 
     /// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the commands' results for the
-    /// JavaScript thread and advances `group.executed`.
-    fn execute_step(
-        &self,
-        job: &mut ExecuteJob,
-        runner: Runner,
-    ) -> Result<StepOutcome, EngineError> {
-        let group = job.group.clone();
+    /// JavaScript thread and advances `group.executed`. Returns true if the job is complete.
+    fn execute_step(&self, job: &mut ExecuteJob, runner: Runner) -> Result<bool, ApplyError> {
+        let group = &job.group;
         let from = group.executed.load(Ordering::Acquire) + 1;
         if from > job.to {
-            return Ok(StepOutcome::Done);
+            return Ok(true);
         }
         let mut results = Vec::new();
-        match self.read_and_execute(job, from, runner, &mut results) {
-            Ok(executed) => {
-                job.attempts = 0;
-                // Queue the results first, so that a thread that sees the new index also finds
-                // them.
-                job.completions.push_results(group.id, results);
-                group.executed.store(executed.index, Ordering::Release);
-                // Clients may see these results from now on. Record the index, so that a later read
-                // can first have these entries written to RocksDB.
-                if job.want_results {
-                    group
-                        .results_queued
-                        .store(executed.index, Ordering::Release);
-                }
-                // Write a shard split immediately. Until it is written, the group that was split
-                // cannot execute further entries, and the new group cannot serve requests.
-                if self.store.has_pending_split(group.id) {
-                    self.apply_queue
-                        .push_urgent_write(PendingWrite::new(&group, &job.completions));
-                }
-                Ok(if executed.index >= job.to {
-                    StepOutcome::Done
-                } else {
-                    StepOutcome::Partial
-                })
-            }
-            Err(error) => self.retry_or_fail(error, &mut job.attempts, |reason| {
-                apply_failed(group.id, from, reason)
-            }),
+        let executed = self.read_and_execute(job, from, runner, &mut results)?;
+        job.attempts = 0;
+        // Queue the results first, so that a thread that sees the new index also finds them.
+        job.completions.push_results(group.id, results);
+        group.executed.store(executed.index, Ordering::Release);
+        // Clients may see these results from now on. Record the index, so that a later read
+        // can first have these entries written to RocksDB.
+        if job.want_results {
+            group
+                .results_queued
+                .store(executed.index, Ordering::Release);
         }
+        // Write a shard split immediately. Until it is written, the group that was split
+        // cannot execute further entries, and the new group cannot serve requests.
+        if self.store.has_pending_split(group.id) {
+            self.apply_queue.push_urgent_write(job.pending_write());
+        }
+        Ok(executed.index >= job.to)
     }
 
     /// Writes the apply batches of `groups` in one RocksDB write, and advances their applied
@@ -506,30 +472,16 @@ impl Applier {
         Ok(())
     }
 
-    /// Returns `Busy` or `RetryLater` if the failure is retryable, and otherwise the error that
-    /// stops the storage engine. Counts transient errors in `attempts`. Once that count reaches
-    /// `ATTEMPTS_MAX`, calls `fatal_error` with the last error's text.
-    fn retry_or_fail(
-        &self,
-        failure: ApplyError,
-        attempts: &mut u32,
-        fatal_error: impl Fn(&str) -> EngineError,
-    ) -> Result<StepOutcome, EngineError> {
+    /// Succeeds if the failed work may be retried, and otherwise returns the error that stops the
+    /// storage engine. Counts transient errors in `attempts`.
+    fn check_retry(&self, failure: ApplyError, attempts: &mut u32) -> Result<(), EngineError> {
         match failure {
-            ApplyError::Busy => Ok(StepOutcome::Busy),
-            ApplyError::DiskFull => {
-                self.disk_space.set_store_full(true);
-                Ok(StepOutcome::RetryLater)
-            }
-            ApplyError::Transient(reason) => {
-                *attempts += 1;
-                if *attempts < ATTEMPTS_MAX {
-                    return Ok(StepOutcome::RetryLater);
-                }
-                Err(fatal_error(&reason))
-            }
-            ApplyError::Fatal(error) => Err(error),
+            ApplyError::Busy => {}
+            ApplyError::DiskFull => self.disk_space.set_store_full(true),
+            ApplyError::Transient(_) if *attempts + 1 < ATTEMPTS_MAX => *attempts += 1,
+            ApplyError::Transient(error) | ApplyError::Fatal(error) => return Err(error),
         }
+        Ok(())
     }
 
     /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
@@ -604,15 +556,16 @@ fn classify_store_error(
     match error {
         StoreError::Busy => ApplyError::Busy,
         StoreError::DiskFull { .. } => ApplyError::DiskFull,
-        StoreError::Io { .. } => ApplyError::Transient(error.to_string()),
+        StoreError::Io { .. } => ApplyError::Transient(fatal_error(&error.to_string())),
         other => ApplyError::Fatal(fatal_error(&other.to_string())),
     }
 }
 
 fn classify_wal_error(group: u32, from: u64, error: &WalError) -> ApplyError {
+    let failure = apply_failed(group, from, &error.to_string());
     match error {
-        WalError::Io { .. } => ApplyError::Transient(error.to_string()),
-        other => ApplyError::Fatal(apply_failed(group, from, &other.to_string())),
+        WalError::Io { .. } => ApplyError::Transient(failure),
+        _ => ApplyError::Fatal(failure),
     }
 }
 

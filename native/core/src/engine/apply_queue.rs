@@ -88,15 +88,20 @@ pub(super) enum Work<'a> {
 /// The permission to execute a group or to write. Released on drop, also during a panic.
 pub(super) struct Permit<'a> {
     queue: &'a ApplyQueue,
-    /// Called on drop, with the state and `group`.
-    release: fn(&mut State, u32),
-    group: u32,
+    /// The group that the holder may execute, or `None` for the permit to write.
+    group: Option<u32>,
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
-        (self.release)(&mut state, self.group);
+        match self.group {
+            Some(group) => {
+                state.executing.retain(|other| *other != group);
+                state.executing_expensive.take_if(|other| *other == group);
+            }
+            None => state.writing.clear(),
+        }
         if state.is_draining {
             self.queue.wake.notify_all(); // the apply thread may be waiting for this permit
         }
@@ -160,13 +165,9 @@ impl ApplyQueue {
 
     /// Queues a write, unless an equal request is already queued. Does not wake the apply thread.
     pub(super) fn push_write(&self, write: PendingWrite) {
-        let mut state = self.state.lock();
-        if !state
-            .pending_writes
-            .iter()
-            .any(|other| other.is_duplicate_of(&write))
-        {
-            state.pending_writes.push_back(write);
+        let writes = &mut self.state.lock().pending_writes;
+        if !writes.iter().any(|other| other.is_duplicate_of(&write)) {
+            writes.push_back(write);
         }
     }
 
@@ -195,9 +196,7 @@ impl ApplyQueue {
     /// the caller queues the job.
     pub(super) fn try_execute_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
-        let queued = state.jobs.iter().any(|job| job.group.id == group);
-        let busy = queued || state.executing.contains(&group) || state.is_suspended(group);
-        (!busy).then(|| self.grant_execute(state, group))
+        (!state.is_occupied(group)).then(|| self.grant_execute(state, group))
     }
 
     /// Returns a permit to write inline, if no other work is running or ready to run.
@@ -205,12 +204,7 @@ impl ApplyQueue {
         let state = &mut *self.state.lock();
         let is_executing_cheap = state.executing.len() > state.executing_expensive.iter().len();
         let busy = is_executing_cheap || state.is_writing() || !state.is_writable(group);
-        let idle = !busy
-            && state
-                .next_write_position()
-                .or(state.next_job_position())
-                .is_none();
-        idle.then(|| self.grant_write(state, vec![group]))
+        (!busy && !state.has_runnable_work()).then(|| self.grant_write(state, vec![group]))
     }
 
     /// Takes the next runnable work together with its permit. Pending writes go before jobs,
@@ -250,14 +244,7 @@ impl ApplyQueue {
     /// nothing, if the group has running or queued work or is already suspended.
     pub(crate) fn suspend(&self, group: u32) -> bool {
         let state = &mut *self.state.lock();
-        let busy = state.executing.contains(&group)
-            || state.writing.contains(&group)
-            || state.jobs.iter().any(|job| job.group.id == group)
-            || state
-                .pending_writes
-                .iter()
-                .any(|write| write.group.id == group)
-            || state.is_suspended(group);
+        let busy = state.is_occupied(group) || state.has_write(group);
         if !busy {
             state.suspended.push(group);
         }
@@ -290,24 +277,17 @@ impl ApplyQueue {
 
     fn grant_execute(&self, state: &mut State, group: u32) -> Permit<'_> {
         state.executing.push(group);
-        let release = |state: &mut State, group| {
-            state.executing.retain(|other| *other != group);
-            state.executing_expensive.take_if(|other| *other == group);
-        };
         Permit {
             queue: self,
-            release,
-            group,
+            group: Some(group),
         }
     }
 
     fn grant_write(&self, state: &mut State, groups: Vec<u32>) -> Permit<'_> {
         state.writing = groups;
-        let release = |state: &mut State, _| state.writing.clear();
         Permit {
             queue: self,
-            release,
-            group: 0, // ignored by `release`
+            group: None,
         }
     }
 
@@ -344,6 +324,18 @@ impl State {
         !self.is_suspended(group) && self.executing_expensive != Some(group)
     }
 
+    /// Returns true if the group has a queued or running job, or is suspended.
+    fn is_occupied(&self, group: u32) -> bool {
+        let is_queued = self.jobs.iter().any(|job| job.group.id == group);
+        is_queued || self.executing.contains(&group) || self.is_suspended(group)
+    }
+
+    /// Returns true if the group has a queued or running write.
+    fn has_write(&self, group: u32) -> bool {
+        let mut writes = self.pending_writes.iter();
+        self.writing.contains(&group) || writes.any(|write| write.group.id == group)
+    }
+
     fn is_writing(&self) -> bool {
         !self.writing.is_empty()
     }
@@ -355,7 +347,7 @@ impl State {
             .map(|position| &self.jobs[position]);
         let can_share_next_write =
             next.is_some_and(|job| job.write_after) && self.jobs_since_write < JOBS_PER_WRITE_MAX;
-        self.next_write_position().is_none() || can_share_next_write
+        !self.has_runnable_write() || can_share_next_write
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from
@@ -375,9 +367,9 @@ impl State {
         taken
     }
 
-    fn next_write_position(&self) -> Option<usize> {
+    fn has_runnable_write(&self) -> bool {
         let mut writes = self.pending_writes.iter();
-        writes.position(|write| self.is_writable(write.group.id))
+        writes.any(|write| self.is_writable(write.group.id))
     }
 
     fn next_job_position(&self) -> Option<usize> {
@@ -393,22 +385,14 @@ impl State {
     /// Returns the next group that the expensive-entry thread can execute. A group's pending write
     /// goes first, because it would otherwise have to wait for the expensive entry.
     fn next_expensive_group(&self) -> Option<u32> {
-        self.awaiting_expensive.iter().copied().find(|group| {
-            let mut writes = self.pending_writes.iter();
-            !self.executing.contains(group)
-                && !self.writing.contains(group)
-                && !writes.any(|write| write.group.id == *group)
-        })
+        let mut waiting = self.awaiting_expensive.iter().copied();
+        waiting.find(|group| !self.executing.contains(group) && !self.has_write(*group))
     }
 
     /// Returns true if the apply thread can make progress. It cannot during an inline write, which
     /// excludes other writes and leaves RocksDB stale for execute jobs.
     fn has_runnable_work(&self) -> bool {
-        !self.is_writing()
-            && self
-                .next_write_position()
-                .or(self.next_job_position())
-                .is_some()
+        !self.is_writing() && (self.has_runnable_write() || self.next_job_position().is_some())
     }
 }
 

@@ -51,7 +51,7 @@ struct ResponseQueue {
 }
 
 /// The completion queues of one `EngineHandle`, which is one JavaScript thread's access to the
-/// engine. Their size is bounded; see `has_results_capacity` and `reserve_response`.
+/// engine. Their size is bounded; see `has_results_capacity` and `admit`.
 pub struct CompletionQueues {
     notify: Option<Notify>,
     /// True if the next `wake` calls `notify`.
@@ -68,7 +68,7 @@ pub struct CompletionQueues {
 }
 
 /// Maximum number of in-flight requests plus untaken responses.
-pub const PENDING_RESPONSES_MAX: usize = 65_536;
+const PENDING_RESPONSES_MAX: usize = 65_536;
 
 impl CompletionQueues {
     pub fn new(
@@ -115,10 +115,8 @@ impl CompletionQueues {
         let mut results = self.results.lock();
         results.clear();
         self.results_bytes.store(0, Ordering::Relaxed);
-        self.results_taken.notify_all();
         drop(results);
-        let _guard = self.responses.lock();
-        self.responses_taken.notify_all();
+        self.wake_blocked_producers();
     }
 
     pub fn is_detached(&self) -> bool {
@@ -208,24 +206,31 @@ impl CompletionQueues {
         self.results_bytes.load(Ordering::Relaxed)
     }
 
-    /// Reserves capacity for a request. The `bytes` stay reserved until `push_response`.
-    ///
-    /// @throws ERAFT_OVERLOADED if too many requests or responses are pending; nothing is reserved
-    ///   then
-    pub fn reserve_response(&self, bytes: usize) -> Result<(), EngineError> {
+    /// Admits the request `tag`, and reserves `bytes` until it has a response. If too many requests
+    /// or responses are pending, responds with ERAFT_OVERLOADED and returns `None`.
+    pub fn admit(self: &Arc<Self>, tag: u32, bytes: usize) -> Option<Responder> {
         let mut responses = self.responses.lock();
         let pending_count = responses.in_flight + responses.ready.len();
         let pending_bytes =
             responses.in_flight_bytes + self.responses_bytes.load(Ordering::Relaxed);
         if pending_count >= PENDING_RESPONSES_MAX || pending_bytes >= self.responses_bytes_max {
-            return Err(EngineError::new(
-                ErrorCode::Overloaded,
-                "too many reads are pending; retry later",
-            ));
+            drop(responses);
+            let message = "too many reads are pending; retry later";
+            self.reject(tag, &EngineError::new(ErrorCode::Overloaded, message));
+            return None;
         }
         responses.in_flight += 1;
         responses.in_flight_bytes += bytes;
-        Ok(())
+        Some(Responder {
+            completions: self.clone(),
+            tag,
+            reserved_bytes: bytes,
+        })
+    }
+
+    /// Responds with `error` to a request that was not admitted.
+    pub fn reject(&self, tag: u32, error: &EngineError) {
+        self.push_response(encode_response(tag, |_| Err(error.clone())), None);
     }
 
     /// Blocks until the untaken responses are below the byte limit or `should_stop` returns true. A
@@ -242,8 +247,7 @@ impl CompletionQueues {
 
     /// Queues a response and releases the request's `reserved_bytes`, which is `None` if the
     /// request was rejected without a reservation.
-    pub fn push_response(&self, response: Response, reserved_bytes: Option<usize>) {
-        let bytes = response.finish();
+    fn push_response(&self, bytes: Vec<u8>, reserved_bytes: Option<usize>) {
         let mut responses = self.responses.lock();
         if let Some(bytes) = reserved_bytes {
             responses.in_flight -= 1;
@@ -310,50 +314,46 @@ fn copy_entry_results(group_results: &mut GroupResults, out: &mut [u8]) -> (usiz
 /// Returns the length, including the header, of the first entry's results in the store's output.
 /// Reads the header's `bytes` field, at offset 20.
 fn entry_results_length(entry_results: &[u8]) -> usize {
-    STORE_HEADER_BYTES
-        + u32::from_le_bytes([
-            entry_results[20],
-            entry_results[21],
-            entry_results[22],
-            entry_results[23],
-        ]) as usize
+    let bytes = entry_results[20..24].try_into().expect("four bytes");
+    STORE_HEADER_BYTES + u32::from_le_bytes(bytes) as usize
 }
 
-/// A response under construction. `bytes` starts with space for the header, and the producer
-/// appends the payload.
-pub struct Response {
+/// Sends the response to one admitted request.
+pub struct Responder {
+    /// The queues of the JavaScript thread that made the request.
+    pub completions: Arc<CompletionQueues>,
     tag: u32,
-    /// Zero for success, otherwise the number of an `ErrorCode`.
-    status: u16,
-    pub bytes: Vec<u8>,
+    reserved_bytes: usize,
 }
 
-impl Response {
-    pub fn new(tag: u32) -> Response {
-        Response {
-            tag,
-            status: 0,
-            bytes: vec![0; RESPONSE_HEADER_BYTES],
-        }
+impl Responder {
+    /// Responds with the payload that `write` appends to its argument, or with its error.
+    pub fn respond_with(self, write: impl FnOnce(&mut Vec<u8>) -> Result<(), EngineError>) {
+        let response = encode_response(self.tag, write);
+        self.completions
+            .push_response(response, Some(self.reserved_bytes));
     }
 
-    /// Builds an error response, whose payload is the error message.
-    pub fn from_error(tag: u32, error: &EngineError) -> Response {
-        let mut response = Response::new(tag);
-        response.status = error.code.wire_code();
-        response.bytes.extend_from_slice(error.message.as_bytes());
-        response
+    pub fn respond(self, outcome: Result<impl AsRef<[u8]>, EngineError>) {
+        self.respond_with(|out| outcome.map(|payload| out.extend_from_slice(payload.as_ref())));
     }
+}
 
-    /// Pads the payload, fills in the header, and returns the encoded response.
-    fn finish(mut self) -> Vec<u8> {
-        let length = self.bytes.len() - RESPONSE_HEADER_BYTES;
-        self.bytes.resize(self.bytes.len().next_multiple_of(8), 0);
-        self.bytes[0..4].copy_from_slice(&(length as u32).to_le_bytes());
-        self.bytes[4..8].copy_from_slice(&self.tag.to_le_bytes());
-        self.bytes[8..12].copy_from_slice(&u32::from(self.status).to_le_bytes());
-        self.bytes
+/// If `write` fails, the status is the error's wire code, and the payload is its message.
+fn encode_response(
+    tag: u32,
+    write: impl FnOnce(&mut Vec<u8>) -> Result<(), EngineError>,
+) -> Vec<u8> {
+    let mut bytes = vec![0; RESPONSE_HEADER_BYTES];
+    if let Err(error) = write(&mut bytes) {
+        bytes = [&[0; RESPONSE_HEADER_BYTES], error.message.as_bytes()].concat();
+        bytes[8..12].copy_from_slice(&u32::from(error.code.wire_code()).to_le_bytes());
     }
+    let length = bytes.len() - RESPONSE_HEADER_BYTES;
+    bytes.resize(bytes.len().next_multiple_of(8), 0);
+    bytes[0..4].copy_from_slice(&(length as u32).to_le_bytes());
+    bytes[4..8].copy_from_slice(&tag.to_le_bytes());
+    bytes
 }
 
 /// The queues through which each JavaScript thread receives completed work, listed here so that all

@@ -1,27 +1,30 @@
-//! Builds the components of an open engine, and gives each one the others that it uses. Only the
-//! engine's entry points see the whole.
+//! Builds the components of an open engine, and gives each one the others that it uses. Also starts
+//! their threads, and closes them in order. `Core` is never passed to a component: only
+//! `handle.rs`, which dispatches the calls from JavaScript, sees it.
 
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::apply::Applier;
+use super::apply::{Applier, Runner};
 use super::apply_queue::ApplyQueue;
 use super::clock::Clock;
 use super::completions::Subscribers;
 use super::data_dir::DataDir;
-use super::error::EngineError;
-use super::file_reclaim::StopSignal;
+use super::error::{EngineError, ErrorCode};
+use super::file_reclaim;
 use super::groups::Groups;
 use super::health::Health;
 use super::identity::Identity;
 use super::incarnations::IncarnationsFile;
+use super::job_queue::JobQueue;
 use super::lock::DirLock;
 use super::maintenance::{Maintainer, MaintenanceScheduler};
 use super::open::{GroupRecovery, OpenedDir};
 use super::options::Options;
-use super::reads::{ReadPool, ReadQueue};
+use super::reads::ReadPool;
 use super::reserve::DiskSpace;
 use super::snapshots::create::Creator;
 use super::snapshots::install::Installer;
@@ -39,8 +42,8 @@ pub(crate) struct Core {
     pub reads: ReadPool,
     pub maintainer: Maintainer,
     /// Locked by the snapshot thread for as long as it runs.
-    pub snapshot_worker: Mutex<SnapshotWorker>,
-    pub reclaim_signal: Arc<StopSignal>,
+    snapshot_worker: Mutex<SnapshotWorker>,
+    reclaim_signal: Arc<JobQueue<()>>,
     pub options: Options,
     pub identity: Mutex<Identity>,
     pub dir: DataDir,
@@ -52,7 +55,6 @@ pub(crate) struct Core {
     pub disk_space: Arc<DiskSpace>,
     pub split_children: Arc<SplitChildren>,
     pub apply_queue: Arc<ApplyQueue>,
-    pub read_queue: Arc<ReadQueue>,
     pub maintenance: Arc<MaintenanceScheduler>,
     pub snapshots: Arc<SnapshotManager>,
     pub wal: Arc<Wal>,
@@ -104,24 +106,24 @@ impl Core {
 
         // What the threads wait on.
         let apply_queue = Arc::new(ApplyQueue::default());
-        let read_queue = Arc::new(ReadQueue::default());
+        let read_queue = Arc::new(JobQueue::new());
         let maintenance = Arc::new(MaintenanceScheduler::new(
             store.clone(),
             disk_space.clone(),
             &options,
         ));
-        let snapshots = Arc::new(SnapshotManager::new(dir.clone(), opened.catalog));
-        let reclaim_signal = Arc::new(StopSignal::default());
+        let snapshot_queue = Arc::new(JobQueue::new());
+        let reclaim_signal = Arc::new(JobQueue::new());
         let wake_all_threads = {
             let (apply_queue, read_queue) = (apply_queue.clone(), read_queue.clone());
-            let (maintenance, snapshots) = (maintenance.clone(), snapshots.clone());
+            let (maintenance, snapshot_queue) = (maintenance.clone(), snapshot_queue.clone());
             let (reclaim_signal, subscribers) = (reclaim_signal.clone(), subscribers.clone());
             move || {
                 apply_queue.wake_all_threads();
-                read_queue.wake_threads();
+                read_queue.wake_all();
                 maintenance.wake_thread();
-                snapshots.wake_thread();
-                reclaim_signal.wake_thread();
+                snapshot_queue.wake_all();
+                reclaim_signal.wake_all();
                 subscribers.for_each(|queues| {
                     // Wake the threads that wait for queue space, and then the JavaScript thread.
                     queues.wake_blocked_producers();
@@ -131,7 +133,10 @@ impl Core {
         };
         let health = Arc::new(Health::new(wal.clone(), Box::new(wake_all_threads)));
 
+        let snapshots = SnapshotManager::new(dir.clone(), opened.catalog, snapshot_queue.clone());
+        let snapshots = Arc::new(snapshots);
         let snapshot_worker = SnapshotWorker::new(
+            snapshot_queue,
             snapshots.clone(),
             health.clone(),
             Creator {
@@ -184,7 +189,7 @@ impl Core {
                 inline_bytes_max: options.inline_bytes_max,
             },
             reads: ReadPool {
-                read_queue: read_queue.clone(),
+                jobs: read_queue,
                 store: store.clone(),
                 wal: wal.clone(),
                 snapshots: snapshots.clone(),
@@ -203,6 +208,9 @@ impl Core {
                 clock: clock.clone(),
                 subscribers: subscribers.clone(),
                 health: health.clone(),
+                flush_retry: Default::default(),
+                incarnations_retry: Default::default(),
+                store_bytes: Default::default(),
             },
             snapshot_worker: Mutex::new(snapshot_worker),
             reclaim_signal,
@@ -217,12 +225,72 @@ impl Core {
             disk_space,
             split_children,
             apply_queue,
-            read_queue,
             maintenance,
             snapshots,
             wal,
             store,
             _lock: opened.lock,
         }
+    }
+
+    pub fn start_threads(self: &Arc<Self>) -> Result<Vec<JoinHandle<()>>, EngineError> {
+        if self.options.stepped {
+            return Ok(Vec::new());
+        }
+        let mut threads = vec![
+            self.spawn("apply", |core| core.applier.run(Runner::ApplyThread))?,
+            self.spawn("expensive", |core| {
+                core.applier.run(Runner::ExpensiveThread)
+            })?,
+            self.spawn("maint", |core| core.maintainer.run())?,
+            self.spawn("snapshot", |core| core.snapshot_worker.lock().run())?,
+        ];
+        if self.options.memory_disk.is_none() {
+            threads.push(self.spawn("reclaim", |core| {
+                let dir = core.dir.path();
+                file_reclaim::run(dir, &core.disk_space, &core.health, &core.reclaim_signal)
+            })?);
+        }
+        for n in 0..self.options.read_threads {
+            threads.push(self.spawn(&format!("read-{n}"), |core| core.reads.run())?);
+        }
+        Ok(threads)
+    }
+
+    fn spawn(self: &Arc<Self>, name: &str, body: fn(&Core)) -> Result<JoinHandle<()>, EngineError> {
+        let core = self.clone();
+        let name = format!("eraft-{name}");
+        thread::Builder::new()
+            .name(name.clone())
+            // `catch_panic` records its error as the engine's failure.
+            .spawn(move || _ = core.health.catch_panic(&name, || body(&core)))
+            .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))
+    }
+
+    /// Does one unit of the threads' work in stepped mode. Returns false if there is none.
+    pub fn step(&self) -> bool {
+        self.wal.step()
+            || self.applier.step()
+            || self.reads.step()
+            || self.snapshot_worker.lock().step()
+            || self.maintainer.step()
+    }
+
+    /// Closes the components once the threads have ended. See `Engine::close`.
+    pub fn close(&self, flush: bool) {
+        self.maintainer.on_close();
+        // Queued reads hold RocksDB snapshots, which keep the store open.
+        self.reads.jobs.clear();
+        self.apply_queue.clear();
+        self.snapshot_worker.lock().clear();
+        if flush && self.health.failure().is_none() {
+            // Write each group's executed entries to RocksDB, then flush it. Errors are ignored:
+            // the next start replays the missing entries from the log.
+            for group in self.groups.ids() {
+                let _ = self.store.write(group, /* no_slowdown */ false);
+            }
+            let _ = self.store.flush();
+        }
+        let _ = self.wal.close(); // the shutdown marker helps recovery but is not required
     }
 }

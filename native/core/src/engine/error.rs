@@ -1,123 +1,82 @@
 //! The errors of the storage engine: a code shared with TypeScript, and a message for the operator.
 
-use std::fmt;
-
 use super::cause::Cause;
 use crate::snapshot::SnapshotError;
 use crate::store::StoreError;
 use crate::wal::WalError;
 
-/// The codes of `ts/base/errors.ts` that native code returns; `docs/errors.md` explains each. The
-/// discriminants are the wire codes, the numbers that are sent to JavaScript and to clients. A test
-/// checks that they match those in TypeScript.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u16)]
-pub enum ErrorCode {
-    Overloaded = 3,
-    DiskFull = 4,
+/// Defines `ErrorCode` from one list of variants, wire codes and names.
+macro_rules! error_codes {
+    ($($(#[$doc:meta])* $variant:ident = $wire_code:literal => $name:literal,)*) => {
+        /// The codes of `ts/base/errors.ts` that native code returns; `docs/errors.md` explains
+        /// each. The discriminants are the wire codes, the numbers that are sent to JavaScript and
+        /// to clients. A test checks that they match those in TypeScript.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[repr(u16)]
+        pub enum ErrorCode {
+            $($(#[$doc])* $variant = $wire_code,)*
+        }
+
+        impl ErrorCode {
+            /// Returns the error code with this wire code, or `Failed` if the number is unknown.
+            pub fn from_wire_code(number: u16) -> ErrorCode {
+                match number {
+                    $($wire_code => ErrorCode::$variant,)*
+                    _ => ErrorCode::Failed,
+                }
+            }
+
+            /// Returns the name that users see.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(ErrorCode::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+error_codes! {
+    Overloaded = 3 => "ERAFT_OVERLOADED",
+    DiskFull = 4 => "ERAFT_DISK_FULL",
     /// The snapshot that a request reads from is no longer available: a pinned RocksDB snapshot of
     /// a scan, or a Raft snapshot file.
-    SnapshotLost = 10,
-    Closed = 12,
-    WrongShard = 13,
+    SnapshotLost = 10 => "ERAFT_SNAPSHOT_LOST",
+    Closed = 12 => "ERAFT_CLOSED",
+    WrongShard = 13 => "ERAFT_WRONG_SHARD",
     /// The changes that a watch asks for are no longer retained.
-    HistoryLost = 14,
+    HistoryLost = 14 => "ERAFT_HISTORY_LOST",
     /// A cross-shard transaction has locked the key.
-    KeyLocked = 19,
-    KeyEmpty = 20,
-    KeyTooLarge = 21,
-    ValueTooLarge = 22,
-    BatchTooLarge = 23,
-    FrameTooLarge = 24,
-    BadRequest = 25,
+    KeyLocked = 19 => "ERAFT_KEY_LOCKED",
+    KeyEmpty = 20 => "ERAFT_KEY_EMPTY",
+    KeyTooLarge = 21 => "ERAFT_KEY_TOO_LARGE",
+    ValueTooLarge = 22 => "ERAFT_VALUE_TOO_LARGE",
+    BatchTooLarge = 23 => "ERAFT_BATCH_TOO_LARGE",
+    FrameTooLarge = 24 => "ERAFT_FRAME_TOO_LARGE",
+    BadRequest = 25 => "ERAFT_BAD_REQUEST",
     /// An increment found a value that is not an integer.
-    NotANumber = 26,
+    NotANumber = 26 => "ERAFT_NOT_A_NUMBER",
     /// A result would exceed a limit, such as the largest integer or value size.
-    OutOfRange = 27,
-    Config = 40,
+    OutOfRange = 27 => "ERAFT_OUT_OF_RANGE",
+    Config = 40 => "ERAFT_CONFIG",
     /// The data directory is already open.
-    DataLocked = 41,
+    DataLocked = 41 => "ERAFT_DATA_LOCKED",
     /// The data directory belongs to another node or cluster.
-    DataMismatch = 42,
-    DataDamaged = 43,
+    DataMismatch = 42 => "ERAFT_DATA_MISMATCH",
+    DataDamaged = 43 => "ERAFT_DATA_DAMAGED",
     /// The data was written by a newer version of eraft.
-    DataVersion = 44,
-    Io = 45,
+    DataVersion = 44 => "ERAFT_DATA_VERSION",
+    Io = 45 => "ERAFT_IO",
     /// The node has stopped after a fatal error.
-    Failed = 48,
+    Failed = 48 => "ERAFT_FAILED",
     /// This node cannot apply a log entry, because a newer version wrote it or because of a bug.
-    CannotApply = 50,
-    DataMissing = 51,
+    CannotApply = 50 => "ERAFT_CANNOT_APPLY",
+    DataMissing = 51 => "ERAFT_DATA_MISSING",
 }
 
 impl ErrorCode {
-    pub const ALL: [ErrorCode; 24] = [
-        ErrorCode::Overloaded,
-        ErrorCode::DiskFull,
-        ErrorCode::SnapshotLost,
-        ErrorCode::Closed,
-        ErrorCode::WrongShard,
-        ErrorCode::HistoryLost,
-        ErrorCode::KeyLocked,
-        ErrorCode::KeyEmpty,
-        ErrorCode::KeyTooLarge,
-        ErrorCode::ValueTooLarge,
-        ErrorCode::BatchTooLarge,
-        ErrorCode::FrameTooLarge,
-        ErrorCode::BadRequest,
-        ErrorCode::NotANumber,
-        ErrorCode::OutOfRange,
-        ErrorCode::Config,
-        ErrorCode::DataLocked,
-        ErrorCode::DataMismatch,
-        ErrorCode::DataDamaged,
-        ErrorCode::DataVersion,
-        ErrorCode::Io,
-        ErrorCode::Failed,
-        ErrorCode::CannotApply,
-        ErrorCode::DataMissing,
-    ];
-
     pub fn wire_code(self) -> u16 {
         self as u16
-    }
-
-    /// Returns the error code with this wire code, or `Failed` if the number is unknown.
-    pub fn from_wire_code(number: u16) -> ErrorCode {
-        ErrorCode::ALL
-            .into_iter()
-            .find(|code| code.wire_code() == number)
-            .unwrap_or(ErrorCode::Failed)
-    }
-
-    /// Returns the name that users see.
-    pub fn name(self) -> &'static str {
-        match self {
-            ErrorCode::Overloaded => "ERAFT_OVERLOADED",
-            ErrorCode::DiskFull => "ERAFT_DISK_FULL",
-            ErrorCode::SnapshotLost => "ERAFT_SNAPSHOT_LOST",
-            ErrorCode::Closed => "ERAFT_CLOSED",
-            ErrorCode::WrongShard => "ERAFT_WRONG_SHARD",
-            ErrorCode::HistoryLost => "ERAFT_HISTORY_LOST",
-            ErrorCode::KeyLocked => "ERAFT_KEY_LOCKED",
-            ErrorCode::KeyEmpty => "ERAFT_KEY_EMPTY",
-            ErrorCode::KeyTooLarge => "ERAFT_KEY_TOO_LARGE",
-            ErrorCode::ValueTooLarge => "ERAFT_VALUE_TOO_LARGE",
-            ErrorCode::BatchTooLarge => "ERAFT_BATCH_TOO_LARGE",
-            ErrorCode::FrameTooLarge => "ERAFT_FRAME_TOO_LARGE",
-            ErrorCode::BadRequest => "ERAFT_BAD_REQUEST",
-            ErrorCode::NotANumber => "ERAFT_NOT_A_NUMBER",
-            ErrorCode::OutOfRange => "ERAFT_OUT_OF_RANGE",
-            ErrorCode::Config => "ERAFT_CONFIG",
-            ErrorCode::DataLocked => "ERAFT_DATA_LOCKED",
-            ErrorCode::DataMismatch => "ERAFT_DATA_MISMATCH",
-            ErrorCode::DataDamaged => "ERAFT_DATA_DAMAGED",
-            ErrorCode::DataVersion => "ERAFT_DATA_VERSION",
-            ErrorCode::Io => "ERAFT_IO",
-            ErrorCode::Failed => "ERAFT_FAILED",
-            ErrorCode::CannotApply => "ERAFT_CANNOT_APPLY",
-            ErrorCode::DataMissing => "ERAFT_DATA_MISSING",
-        }
     }
 }
 
@@ -128,7 +87,8 @@ impl AsRef<str> for ErrorCode {
 }
 
 /// An error code and a message. Messages for the operator are built with `EngineError::detailed`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct EngineError {
     pub code: ErrorCode,
     pub message: String,
@@ -176,14 +136,6 @@ impl EngineError {
         EngineError::new(ErrorCode::BadRequest, message)
     }
 }
-
-impl fmt::Display for EngineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for EngineError {}
 
 impl From<StoreError> for EngineError {
     fn from(error: StoreError) -> Self {

@@ -21,10 +21,9 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
-
 use super::data_dir::{SNAPSHOT_DIR, STORE_DIR};
 use super::health::Health;
+use super::job_queue::JobQueue;
 use super::reserve::DiskSpace;
 use crate::sys::{FileShrinker, IO_CHUNK_BYTES, restrict_to_owner};
 
@@ -39,23 +38,9 @@ const OPEN_FILES_MAX: usize = 256;
 /// Maximum number of files waiting to be truncated. Beyond that, the oldest are freed at once.
 const QUEUED_FILES_MAX: usize = 32;
 
-/// Wakes the reclaim thread when the engine stops.
-#[derive(Default)]
-pub(crate) struct StopSignal {
-    lock: Mutex<()>,
-    wake: Condvar,
-}
-
-impl StopSignal {
-    pub fn wake_thread(&self) {
-        let _guard = self.lock.lock();
-        self.wake.notify_all();
-    }
-}
-
 /// Body of the reclaim thread. Returns when the engine stops. The remaining files are then closed,
-/// which frees their space at once.
-pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &StopSignal) {
+/// which frees their space at once. `signal` carries no jobs: it only ends the last pause.
+pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &JobQueue<()>) {
     let mut reclaimer = FileReclaimer::new(vec![dir.join(STORE_DIR), dir.join(SNAPSHOT_DIR)]);
     while !health.stopped() {
         if reclaimer.shrinker.is_empty() {
@@ -66,17 +51,11 @@ pub(crate) fn run(dir: &Path, disk_space: &DiskSpace, health: &Health, signal: &
         if disk_space.is_store_full() {
             reclaimer.shrinker.keep_newest(0);
         }
-        let mut guard = signal.lock.lock();
-        if !health.stopped() {
-            signal.wake.wait_for(
-                &mut guard,
-                if is_truncating {
-                    TRUNCATE_INTERVAL
-                } else {
-                    SCAN_INTERVAL
-                },
-            );
-        }
+        let pause = match is_truncating {
+            true => TRUNCATE_INTERVAL,
+            false => SCAN_INTERVAL,
+        };
+        signal.wait(Some(pause), health);
     }
 }
 

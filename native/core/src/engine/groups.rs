@@ -46,6 +46,13 @@ struct DurableTracker {
     in_flight: std::collections::VecDeque<(u64, u64)>,
 }
 
+/// The values of the `Group` fields with these names, read one after the other.
+pub struct GroupProgress {
+    pub applied: u64,
+    pub revision: u64,
+    pub executed: u64,
+}
+
 impl Group {
     pub fn new(id: u32, applied: u64, revision: u64, durable: u64) -> Group {
         Group {
@@ -60,6 +67,14 @@ impl Group {
                 in_flight: Default::default(),
             }),
             confs: Mutex::default(),
+        }
+    }
+
+    pub fn progress(&self) -> GroupProgress {
+        GroupProgress {
+            applied: self.applied.load(Ordering::Acquire),
+            revision: self.revision.load(Ordering::Acquire),
+            executed: self.executed.load(Ordering::Acquire),
         }
     }
 

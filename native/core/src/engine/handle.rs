@@ -1,28 +1,170 @@
-//! `EngineHandle`, the entry point of every call from JavaScript into the storage engine. The
-//! engine runs the WAL, the snapshots and the *store*, which is the key-value state machine on
-//! RocksDB.
+//! The entry points of the storage engine: `Engine` is an open data directory, and `EngineHandle`
+//! is one JavaScript thread's access to it. The *store* is the key-value state machine on RocksDB.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::completions::{CompletionQueues, Notify};
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
-use super::groups::Group;
+use super::groups::{Group, GroupProgress};
 use super::health::Health;
 use super::identity::Identity;
-use super::lifecycle::Engine;
+use super::memory_disk::{crash_memory_disk, memory_files};
 use super::open::GroupRecovery;
+use super::options::{Options, validate_options};
 use super::os_error::write_error;
 use super::reads::{ReadOutcome, ReadRequest};
 use super::snapshots::catalog::SnapshotInfo;
-use super::snapshots::manager::{SnapshotManager, SnapshotRequest};
+use super::snapshots::manager::SnapshotRequest;
+use super::unsafe_recovery::Survivor;
 use crate::record;
-use crate::snapshot::{Announcement, PART_BYTES_MAX, SnapshotId};
-use crate::store::{CachedRead, KeyRange, SplitChild, StoreStatus, TxnLockInfo};
+use crate::snapshot::{PART_BYTES_MAX, SnapshotId};
+use crate::store::{CachedRead, SplitChild, Store, StoreError, StoreStatus};
+use crate::sys::Fault;
 use crate::wal::{Batch, DurableGroup, HardState, WalError, WalStatus};
+
+/// The open engines of this process, by `Engine::token`.
+static ENGINES: Mutex<BTreeMap<u32, Weak<Engine>>> = Mutex::new(BTreeMap::new());
+static NEXT_TOKEN: AtomicU32 = AtomicU32::new(1);
+
+/// An open data directory. It is closed by `close`, or when its last handle is detached.
+pub struct Engine {
+    /// Identifies this engine within the process; see `find`.
+    token: u32,
+    recovered: Vec<GroupRecovery>,
+    /// The state that the handles and threads share. `None` once closed. Every call holds the read
+    /// lock while it runs. `close` takes the write lock, and so waits for running calls.
+    core: RwLock<Option<Arc<Core>>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+    handle_count: AtomicUsize,
+}
+
+impl Engine {
+    /// Opens the data directory, or formats an empty one. Blocks while it reads the WAL and opens
+    /// RocksDB. `@throws` lists the codes of the errors that JavaScript receives.
+    ///
+    /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
+    ///   ERAFT_IO, ERAFT_CONFIG
+    pub fn open(options: Options) -> Result<Arc<Engine>, EngineError> {
+        validate_options(&options)?;
+        let (core, recovered) = Core::open(options)?;
+        let core = Arc::new(core);
+        let threads = core.start_threads().inspect_err(|_| core.health.stop())?;
+        let engine = Arc::new(Engine {
+            token: NEXT_TOKEN.fetch_add(1, Ordering::Relaxed),
+            recovered,
+            core: RwLock::new(Some(core)),
+            threads: Mutex::new(threads),
+            handle_count: AtomicUsize::new(0),
+        });
+        ENGINES.lock().insert(engine.token, Arc::downgrade(&engine));
+        Ok(engine)
+    }
+
+    /// Returns the open engine with this token, so that another thread can attach to it.
+    pub fn find(token: u32) -> Option<Arc<Engine>> {
+        ENGINES.lock().get(&token).and_then(Weak::upgrade)
+    }
+
+    pub fn token(&self) -> u32 {
+        self.token
+    }
+
+    /// Returns the state of each group at the time the directory was opened.
+    pub fn recovered(&self) -> &[GroupRecovery] {
+        &self.recovered
+    }
+
+    /// Runs `work` on the open engine. A panic in it fails the engine.
+    ///
+    /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED if `work` panics
+    fn with_core<R>(
+        &self,
+        work: impl FnOnce(&Core) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
+        let core = self.core.read();
+        let core = core.as_ref().ok_or_else(EngineError::closed)?;
+        core.health
+            .catch_panic("the storage engine", || work(core))?
+    }
+
+    /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
+    /// the directory. Idempotent. Blocks until any running WAL sync, RocksDB write and RocksDB
+    /// flush have finished. WAL writes that are not yet durable may be lost.
+    ///
+    /// With `flush`, the store is flushed first, so that the next start has nothing to replay.
+    pub fn close(&self, flush: bool) {
+        let mut threads = self.threads.lock(); // held throughout, so a concurrent `close` waits
+        if let Some(core) = self.core.read().as_ref() {
+            core.health.stop();
+        }
+        for thread in threads.drain(..) {
+            let _ = thread.join(); // panics are caught inside the thread
+        }
+        let Some(core) = self.core.write().take() else {
+            return;
+        };
+        ENGINES.lock().remove(&self.token);
+        core.close(flush);
+    }
+
+    /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
+    /// or torn. In-memory disks only.
+    pub fn crash(&self, seed: u64) -> Result<(), EngineError> {
+        let name = self.memory_disk()?;
+        let files = memory_files(&name)?;
+        // The disk gets a copy of the files as a power loss would leave them, which the next start
+        // will open. All further operations on the original fail, so closing the WAL cannot make
+        // more data durable.
+        crash_memory_disk(&name, seed)?;
+        files.fail_at(files.operation_count() + 1, Fault::PowerLoss);
+        self.close(/* flush */ false);
+        Ok(())
+    }
+
+    /// Returns the name of the engine's in-memory disk, for fault injection.
+    pub fn memory_disk(&self) -> Result<String, EngineError> {
+        let name = self.with_core(|core| Ok(core.options.memory_disk.clone()))?;
+        name.ok_or_else(|| EngineError::bad_request("fault injection requires an in-memory disk"))
+    }
+
+    /// Builds the data directory of a new cluster from this node's data. See `Survivor::recover`.
+    pub fn recover_data_dir(
+        &self,
+        snapshots: &[SnapshotId],
+        conf: Vec<u8>,
+        options: Options,
+    ) -> Result<PathBuf, EngineError> {
+        self.with_core(|core| {
+            if core.options.memory_disk.is_some() {
+                return Err(EngineError::bad_request(
+                    "an in-memory disk cannot be recovered",
+                ));
+            }
+            let survivor = Survivor {
+                dir: &core.dir,
+                identity: *core.identity.lock(),
+                store: &core.store,
+                wal: &core.wal,
+                groups: &core.groups,
+                snapshots: &core.snapshots,
+            };
+            survivor.recover(snapshots, conf, options)
+        })
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        self.close(/* flush */ false);
+    }
+}
 
 /// One JavaScript thread's access to an engine. Each handle has its own completion queues, for the
 /// *results* of executed log entries and the *responses* to asynchronous requests.
@@ -65,14 +207,6 @@ pub struct Progress {
     pub flush_count: u64,
     /// The number of Raft groups that shard splits have created since the engine was opened.
     pub split_count: u64,
-}
-
-/// Statistics for metrics.
-pub struct Stats {
-    pub log: WalStatus,
-    pub store: StoreStatus,
-    /// The number of memtable flushes that failed because the disk was full.
-    pub flush_disk_full_count: u64,
 }
 
 impl EngineHandle {
@@ -143,11 +277,6 @@ impl EngineHandle {
         })
     }
 
-    /// Returns the state of each group at the time the directory was opened.
-    pub fn recovered(&self) -> &[GroupRecovery] {
-        self.engine.recovered()
-    }
-
     /// Returns the record that identifies the data directory and its node.
     pub fn identity(&self) -> Result<Identity, EngineError> {
         self.with_core(|core| Ok(*core.identity.lock()))
@@ -198,7 +327,7 @@ impl EngineHandle {
                 results_bytes: self.completions.results_bytes() as u64,
                 responses_bytes: self.completions.responses_bytes() as u64,
                 log_bytes: wal_progress.bytes,
-                store_bytes: core.maintenance.store_bytes.load(Ordering::Relaxed),
+                store_bytes: core.maintainer.store_bytes.load(Ordering::Relaxed),
                 queued_bytes: wal_progress.queued_bytes as u64,
                 apply_count: core.groups.apply_count.load(Ordering::Acquire),
                 flush_count: core.maintenance.flush_count.load(Ordering::Relaxed),
@@ -216,18 +345,8 @@ impl EngineHandle {
             .unwrap_or_else(Some)
     }
 
-    pub fn stats(&self) -> Result<Stats, EngineError> {
-        self.with_core(|core| {
-            let flush_disk_full_count = core
-                .maintenance
-                .flush_disk_full_count
-                .load(Ordering::Relaxed);
-            Ok(Stats {
-                log: core.wal.status(),
-                store: core.store.status(),
-                flush_disk_full_count,
-            })
-        })
+    pub fn stats(&self) -> Result<(WalStatus, StoreStatus), EngineError> {
+        self.with_core(|core| Ok((core.wal.status(), core.store.status())))
     }
 
     /// Runs one unit of work in stepped mode, in which the engine has no threads and the simulator
@@ -240,13 +359,7 @@ impl EngineHandle {
                     "step() requires stepped mode, but this engine runs threads",
                 ));
             }
-            let has_failed = core.health.failure().is_some();
-            Ok(!has_failed
-                && (core.wal.step()
-                    || core.applier.step()
-                    || core.reads.step()
-                    || core.snapshot_worker.lock().step()
-                    || core.maintainer.step()))
+            Ok(core.health.failure().is_none() && core.step())
         })
     }
 
@@ -376,31 +489,6 @@ impl EngineHandle {
         })
     }
 
-    /// Like `read_tail`, but reads from disk asynchronously. The records arrive later in this
-    /// handle's response queue, labelled with the caller's request id `tag`.
-    pub fn fetch_records(
-        &self,
-        group: u32,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            core.read_queue.submit(
-                ReadRequest::LogEntries {
-                    group,
-                    from,
-                    to,
-                    bytes_max,
-                },
-                tag,
-                &self.completions,
-            );
-            Ok(())
-        })
-    }
-
     /// Allows log compaction up to `index`. Compaction runs in the background, and keeps the
     /// entries whose effects the store has not flushed to disk (safety rule 5,
     /// docs/design-safety.md).
@@ -513,7 +601,7 @@ fn submit_error(health: &Health, error: &WalError) -> EngineError {
 /// written to RocksDB, where reads see them. A client's write is *acknowledged* after execution, so
 /// possibly before reads see it. Reads therefore first call `expose_acknowledged_writes`, which
 /// applies such writes or queues that work. If it only queues the work, `get_cached` gives up,
-/// while `read` and `scan` go ahead and may miss those writes.
+/// while `read` and scans go ahead and may miss those writes.
 ///
 /// An asynchronous request takes a `tag`, a caller-chosen id that its *response* repeats. Results
 /// and responses wait in `self.completions` until they are taken. A *read snapshot* is a RocksDB
@@ -525,45 +613,25 @@ impl EngineHandle {
         self.with_healthy_core(|core| core.applier.execute(group, to, &self.completions))
     }
 
-    /// Applies entries up to index `to` without delay, because a caller is waiting. With
-    /// `want_results`, also queues their results. Returns true if they are applied, and false if
-    /// the work was queued for the apply thread.
-    pub fn apply(&self, group: u32, to: u64, want_results: bool) -> Result<bool, EngineError> {
-        self.with_healthy_core(|core| {
-            core.applier.apply(
-                group,
-                to,
-                want_results,
-                /* is_urgent */ true,
-                &self.completions,
-            )
-        })
-    }
-
-    /// Wakes the apply thread to start the work that `apply_deferred` has queued.
-    pub fn start_deferred_apply(&self) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.apply_queue.wake_thread();
-            Ok(())
-        })
-    }
-
-    /// Like `apply`, but does not wake the apply thread if it queues the work. That work waits for
-    /// the next wake-up, for example by `start_deferred_apply`.
-    pub fn apply_deferred(
+    /// Executes and writes entries up to index `to`. See `Applier::apply`.
+    pub fn apply(
         &self,
         group: u32,
         to: u64,
         want_results: bool,
+        is_urgent: bool,
     ) -> Result<bool, EngineError> {
         self.with_healthy_core(|core| {
-            core.applier.apply(
-                group,
-                to,
-                want_results,
-                /* is_urgent */ false,
-                &self.completions,
-            )
+            core.applier
+                .apply(group, to, want_results, is_urgent, &self.completions)
+        })
+    }
+
+    /// Wakes the apply thread to start the non-urgent work that `apply` has queued.
+    pub fn start_deferred_apply(&self) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.apply_queue.wake_thread();
+            Ok(())
         })
     }
 
@@ -601,129 +669,14 @@ impl EngineHandle {
         })
     }
 
-    /// Requests one page of a scan. The page arrives as a response with `tag`.
-    pub fn scan(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
+    /// Queues a request for the read threads. Its response arrives with `tag`.
+    pub fn submit_read(&self, request: ReadRequest, tag: u32) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
-            core.applier
-                .expose_acknowledged_writes(group, &self.completions);
-            core.read_queue.submit(
-                ReadRequest::Scan {
-                    group,
-                    request: request.to_vec(),
-                },
-                tag,
-                &self.completions,
-            );
-            Ok(())
-        })
-    }
-
-    /// Requests one page of the group's change log, the recent writes from which watches are
-    /// served. The page arrives as a response with `tag`.
-    pub fn read_changes(&self, group: u32, tag: u32, request: &[u8]) -> Result<(), EngineError> {
-        let request = request.to_vec();
-        self.submit_read(ReadRequest::Changes { group, request }, tag)
-    }
-
-    /// Searches for expired keys, without deleting them. A `CommandBatch` that would delete some of
-    /// them arrives as a response with `tag`.
-    pub fn find_expired(&self, group: u32, tag: u32) -> Result<(), EngineError> {
-        self.submit_read(ReadRequest::Expired { group }, tag)
-    }
-
-    /// Scans about `bytes` of the current keys and values, starting at `start_key`. The response
-    /// with `tag` holds the bytes seen, as a u32, and then the last key scanned.
-    pub fn measure_size(
-        &self,
-        group: u32,
-        tag: u32,
-        start_key: &[u8],
-        bytes: usize,
-    ) -> Result<(), EngineError> {
-        let start_key = start_key.to_vec();
-        self.submit_read(
-            ReadRequest::MeasureSize {
-                group,
-                start_key,
-                bytes,
-            },
-            tag,
-        )
-    }
-
-    fn submit_read(&self, request: ReadRequest, tag: u32) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            core.read_queue.submit(request, tag, &self.completions);
-            Ok(())
-        })
-    }
-
-    /// Returns the locks in the group's applied state. Each belongs to a two-phase commit across
-    /// shards, in which the group is a participant or the coordinator.
-    pub fn transaction_locks(&self, group: u32) -> Result<Vec<TxnLockInfo>, EngineError> {
-        self.with_core(|core| Ok(core.store.txn_locks(group)))
-    }
-
-    /// Returns a time before which no key of the group expires, or `None` if no key has a TTL. The
-    /// time is in log time, the replicated clock that log entries carry.
-    pub fn next_expiry(&self, group: u32) -> Result<Option<u64>, EngineError> {
-        self.with_core(|core| Ok(core.store.earliest_expiry(group)))
-    }
-
-    /// Adds the group's current state to the cross-shard snapshot `snapshot_id`, a point-in-time
-    /// view of several shards. Returns the transaction locks on its keys.
-    pub fn pin_cross_shard_snapshot(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-    ) -> Result<Vec<TxnLockInfo>, EngineError> {
-        self.with_healthy_core(|core| {
-            core.store
-                .pin_cross_shard_snapshot(snapshot_id, group)
-                .map_err(EngineError::from)
-        })
-    }
-
-    /// See `Store::pinned_write_set`.
-    pub fn pinned_write_set(
-        &self,
-        snapshot_id: u64,
-        coordinator: u32,
-        lock_id: &[u8],
-        chunk_index: usize,
-    ) -> Result<Vec<u8>, EngineError> {
-        self.with_healthy_core(|core| {
-            core.store
-                .pinned_write_set(snapshot_id, coordinator, lock_id, chunk_index)
-                .map_err(EngineError::from)
-        })
-    }
-
-    /// See `Store::resolve_pinned_lock`.
-    pub fn resolve_pinned_lock(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-        chunk: &[u8],
-    ) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            core.store
-                .resolve_pinned_lock(snapshot_id, group, chunk)
-                .map_err(EngineError::from)
-        })
-    }
-
-    pub fn close_cross_shard_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.store.close_cross_shard_snapshot(snapshot_id);
-            Ok(())
-        })
-    }
-
-    /// Releases a read snapshot that a scan has kept open for its later pages.
-    pub fn close_scan_snapshot(&self, snapshot_id: u64) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.store.close_scan_snapshot(snapshot_id);
+            if let ReadRequest::Scan { group, .. } = request {
+                core.applier
+                    .expose_acknowledged_writes(group, &self.completions);
+            }
+            core.reads.submit(request, tag, &self.completions);
             Ok(())
         })
     }
@@ -755,49 +708,8 @@ impl EngineHandle {
         })
     }
 
-    /// Returns the index of the last executed entry. Its results have been queued, if they were
-    /// requested.
-    pub fn executed(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_core(|core| {
-            Ok(core
-                .groups
-                .get_or_create(group)
-                .executed
-                .load(Ordering::Acquire))
-        })
-    }
-
-    /// Returns the index of the last entry written to RocksDB.
-    pub fn applied(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_core(|core| {
-            Ok(core
-                .groups
-                .get_or_create(group)
-                .applied
-                .load(Ordering::Acquire))
-        })
-    }
-
-    /// Returns the revision (a per-group command counter, as in etcd) of the last applied command.
-    pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_core(|core| {
-            Ok(core
-                .groups
-                .get_or_create(group)
-                .revision
-                .load(Ordering::Acquire))
-        })
-    }
-
-    /// Returns the cluster id in the group's applied state. All zeros if the cluster has no id yet.
-    pub fn cluster_id(&self, group: u32) -> Result<[u8; 16], EngineError> {
-        self.with_core(|core| Ok(core.store.applied(group).cluster_id))
-    }
-
-    /// Returns the group's key range and its approximate size on disk, or `None` if the group has
-    /// no state on this node.
-    pub fn key_range_and_size(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
-        self.with_core(|core| Ok(core.store.key_range_and_size(group)))
+    pub fn group_progress(&self, group: u32) -> Result<GroupProgress, EngineError> {
+        self.with_core(|core| Ok(core.groups.get_or_create(group).progress()))
     }
 
     /// Returns the groups that shard splits have created since the previous call.
@@ -810,35 +722,18 @@ impl EngineHandle {
         self.with_core(|core| Ok(core.split_children.has_unreported_child()))
     }
 
-    /// Returns the tombstones, which mark removed replicas and are unrelated to RocksDB's deletion
-    /// markers. Each is a group and the highest replica id that was removed from this node. A
-    /// replica id identifies a member of one group. A node that rejoins the group gets a higher
-    /// one.
-    pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
-        self.with_core(|core| Ok(core.store.removed_replicas()))
+    /// Runs a call that concerns only the store and cannot fail, also after the engine has failed.
+    /// It must not execute or write log entries, which requires a permit of the apply queue.
+    pub fn with_store<R>(&self, call: impl FnOnce(&Store) -> R) -> Result<R, EngineError> {
+        self.with_core(|core| Ok(call(&core.store)))
     }
 
-    /// Returns the last applied index that RocksDB is known to have flushed to disk, and that
-    /// therefore survives a crash.
-    pub fn flushed(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_core(|core| Ok(core.store.flushed_index(group)))
-    }
-
-    /// Returns the applied index and a hash of the group's state at that index, for comparing
-    /// replicas. Reads all of the group's data.
-    pub fn digest(&self, group: u32) -> Result<(u64, String), EngineError> {
-        self.with_healthy_core(|core| {
-            let (applied, digest) = core.store.digest(group)?;
-            Ok((applied.index, digest))
-        })
-    }
-
-    /// Fault injection; see `Store::alter_value`.
-    pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, EngineError> {
-        self.with_healthy_core(|core| {
-            let altered = core.store.alter_value(group, key);
-            altered.map_err(EngineError::from)
-        })
+    /// Like `with_store`, for a call that can fail. Refused once the engine has failed.
+    pub fn try_with_store<R>(
+        &self,
+        call: impl FnOnce(&Store) -> Result<R, StoreError>,
+    ) -> Result<R, EngineError> {
+        self.with_healthy_core(|core| Ok(call(&core.store)?))
     }
 
     /// Starts a flush of the store in the background.
@@ -850,69 +745,8 @@ impl EngineHandle {
     }
 }
 
-/// The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
-/// method that takes a `tag`, a number chosen by the caller, is asynchronous: its response arrives
-/// later with that tag.
-///
-/// A snapshot is a file with the state of one Raft group. It is transferred in *parts*: its header,
-/// each chunk of RocksDB rows, and its trailer.
+/// The snapshot methods of `EngineHandle`. A snapshot is a file with the state of one Raft group.
 impl EngineHandle {
-    /// Creates a snapshot of the applied state in the background. The empty response arrives when
-    /// the snapshot is durable, or immediately if the latest snapshot is up to date.
-    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
-    }
-
-    /// Writes the applied state to a snapshot file that is kept for the operator. The response is
-    /// the file's path within the data directory, and arrives when the file is durable.
-    pub fn archive_state(&self, group: u32, tag: u32) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::Archive { group }, tag)
-    }
-
-    /// See `Store::start_digest`.
-    pub fn start_digest(&self, group: u32) -> Result<u64, EngineError> {
-        self.with_healthy_core(|core| Ok(core.store.start_digest(group)))
-    }
-
-    /// Performs one step of the group's digest on the snapshot thread. The response is the digest,
-    /// or is empty if more steps remain.
-    pub fn advance_digest(&self, group: u32, tag: u32) -> Result<(), EngineError> {
-        let digest = self.with_core(|core| Ok(core.store.started_digest(group)))?;
-        let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
-        self.submit_snapshot_request(SnapshotRequest::AdvanceDigest(digest), tag)
-    }
-
-    pub fn stop_digest(&self, group: u32) -> Result<(), EngineError> {
-        self.with_core(|core| {
-            core.store.stop_digest(group);
-            Ok(())
-        })
-    }
-
-    /// Opens a stream of the group's data for a backup. The data comes from a *cross-shard
-    /// snapshot*, which is not a file but a point-in-time view of several shards. If
-    /// `cross_shard_snapshot_id` is 0, it comes from the group's current state. The response is the
-    /// stream's id as a u32.
-    pub fn open_stream(
-        &self,
-        group: u32,
-        cross_shard_snapshot_id: u64,
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        self.submit_snapshot_request(
-            SnapshotRequest::OpenStream {
-                group,
-                cross_shard_snapshot_id,
-            },
-            tag,
-        )
-    }
-
-    /// Requests the stream's next bytes. An empty response marks the end of the stream.
-    pub fn read_stream(&self, stream_id: u32, tag: u32) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream_id }, tag)
-    }
-
     /// Closes the stream and releases the RocksDB view from which it reads.
     pub fn close_stream(&self, stream_id: u32) -> Result<(), EngineError> {
         self.with_core(|core| {
@@ -923,18 +757,14 @@ impl EngineHandle {
 
     /// Returns the group's most recently completed snapshot.
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
-        self.with_core(|core| {
-            let catalog = core.snapshots.catalog.lock();
-            Ok(catalog
-                .latest(group)
-                .map(|reader| SnapshotInfo::from_reader(reader)))
-        })
+        let latest = self.with_core(|core| Ok(core.snapshots.latest(group)))?;
+        Ok(latest.as_deref().map(SnapshotInfo::from_reader))
     }
 
     /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
     /// Returns false if the snapshot no longer exists.
     pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
-        self.with_core(|core| Ok(core.snapshots.catalog.lock().hold(id)))
+        self.with_core(|core| Ok(core.snapshots.hold(id)))
     }
 
     pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
@@ -944,112 +774,23 @@ impl EngineHandle {
         })
     }
 
-    /// Requests one part of a snapshot. The response holds its bytes as they are stored in the
-    /// file.
-    pub fn read_snapshot_part(
-        &self,
-        id: &SnapshotId,
-        part_number: u32,
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        self.with_healthy_core(|core| {
-            let estimated_bytes = average_part_bytes(&core.snapshots, id);
-            let request = ReadRequest::SnapshotPart {
-                id: *id,
-                part_number,
-                bytes: estimated_bytes,
-            };
-            core.read_queue.submit(request, tag, &self.completions);
-            Ok(())
-        })
-    }
-
-    /// Starts or resumes receiving the snapshot that the sender has described in `announcement`.
-    /// The response is the number of the next part to send, as a u32. It equals the part count once
-    /// the snapshot is complete.
-    pub fn receive_snapshot(
-        &self,
-        group: u32,
-        announcement: Announcement,
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        self.submit_snapshot_request(
-            SnapshotRequest::BeginReceive {
-                group,
-                announcement,
-            },
-            tag,
-        )
-    }
-
-    /// Copies and queues one part of the snapshot that the group is receiving. Responds like
-    /// `receive_snapshot`.
-    pub fn receive_part(
-        &self,
-        group: u32,
-        part_number: u32,
-        bytes: &[u8],
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        if bytes.len() > PART_BYTES_MAX {
-            return Err(EngineError::bad_request(
-                "the snapshot part exceeds the maximum part size",
-            ));
-        }
-        let bytes = bytes.to_vec();
-        let request = SnapshotRequest::ReceivePart {
-            group,
-            part_number,
-            bytes,
-        };
-        self.submit_snapshot_request(request, tag)
-    }
-
-    /// Replaces the group's state and log with the received snapshot at `index` and `term`. `conf`,
-    /// if given, overrides the snapshot's Raft configuration: it is the configuration's log index
-    /// and its encoding. The empty response arrives when the install is durable; the caller must
-    /// not append or apply entries until then.
-    pub fn install_snapshot(
-        &self,
-        group: u32,
-        index: u64,
-        term: u64,
-        conf: Option<(u64, Vec<u8>)>,
-        tag: u32,
-    ) -> Result<(), EngineError> {
-        let request = SnapshotRequest::Install {
-            group,
-            index,
-            term,
-            conf,
-        };
-        self.submit_snapshot_request(request, tag)
-    }
-
-    /// Permanently removes this node's replica of the group. It leaves a *tombstone*, a durable
-    /// mark that keeps replicas with ids up to `replica_id` from being created again. A replica
-    /// that is added later has a higher id. The empty response arrives when the removal is durable;
-    /// the rows are deleted later. The caller must not use the group until the response arrives.
-    pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
-        self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
-    }
-
-    fn submit_snapshot_request(
+    /// Queues a request for the snapshot thread. Its response arrives with `tag`, once any change
+    /// that it makes is durable.
+    pub fn submit_snapshot_request(
         &self,
         request: SnapshotRequest,
         tag: u32,
     ) -> Result<(), EngineError> {
+        if let SnapshotRequest::ReceivePart { bytes, .. } = &request
+            && bytes.len() > PART_BYTES_MAX
+        {
+            return Err(EngineError::bad_request(
+                "the snapshot part exceeds the maximum part size",
+            ));
+        }
         self.with_healthy_core(|core| {
             core.snapshots.submit(request, tag, &self.completions);
             Ok(())
         })
     }
-}
-
-/// Estimates the size of the response to `read_snapshot_part`, for reserving space in the response
-/// queue.
-fn average_part_bytes(snapshots: &SnapshotManager, id: &SnapshotId) -> usize {
-    snapshots.find(id).map_or(0, |reader| {
-        (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
-    })
 }

@@ -64,12 +64,11 @@ impl fmt::Display for Hex<'_> {
     }
 }
 
-/// Parses 32 hexadecimal digits into 16 bytes.
-pub fn parse_id(text: &str) -> Option<[u8; 16]> {
-    if text.len() != 32 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    u128::from_str_radix(text, 16).ok().map(u128::to_be_bytes)
+/// Parses exactly `2 * N` hexadecimal digits.
+pub fn parse_id<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let is_valid = text.len() == 2 * N && text.bytes().all(|b| b.is_ascii_hexdigit());
+    let byte = |n: usize| u8::from_str_radix(&text[2 * n..][..2], 16).expect("two digits");
+    is_valid.then(|| std::array::from_fn(byte))
 }
 
 /// XORs a bootstrap id with `origin_id`. Applied to the id that is derived from the configuration,

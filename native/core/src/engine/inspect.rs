@@ -40,7 +40,7 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
     ))
 }
 
-/// A minimal JSON object builder. Field names are not escaped.
+/// Keeps its fields in order, unlike `serde_json::Map`. Field names are not escaped.
 struct JsonObject(String);
 
 impl JsonObject {
@@ -57,28 +57,13 @@ impl JsonObject {
     }
 
     fn string_field(&mut self, name: &str, value: &str) -> &mut JsonObject {
-        self.raw_field(name, json_string(value))
+        self.raw_field(name, serde_json::Value::from(value))
     }
 
     fn finish(mut self) -> String {
         self.0.push('}');
         self.0
     }
-}
-
-fn json_string(text: &str) -> String {
-    let mut out = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => out.extend(['\\', c]),
-            c if u32::from(c) < 32 => {
-                write!(out, "\\u{:04x}", u32::from(c)).expect("writing to a String cannot fail")
-            }
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-    out
 }
 
 fn json_array(items: impl Iterator<Item = String>) -> String {

@@ -7,7 +7,7 @@
 //! The lock file is never deleted, because two processes could then lock different files with the
 //! same name.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -20,7 +20,7 @@ use super::os_error::io_error;
 use crate::sys::{self, FileSystem, Lock};
 
 /// The registry: the directories that this process has locked.
-static OPEN_IN_PROCESS: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
+static OPEN_IN_PROCESS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Held while a data directory is open. Released on drop.
 pub struct DirLock {
@@ -50,11 +50,7 @@ impl DirLock {
             Some(name) => PathBuf::from(format!("memory:{name}:{}", dir.display())),
             None => dir.canonicalize().map_err(|e| io_error(dir, &e))?,
         };
-        if !OPEN_IN_PROCESS
-            .lock()
-            .get_or_insert_default()
-            .insert(key.clone())
-        {
+        if !OPEN_IN_PROCESS.lock().insert(key.clone()) {
             return Err(locked_error(dir, &own_text));
         }
         // Created before the flock, so that an early return drops it and removes the registry
@@ -78,10 +74,7 @@ impl Drop for DirLock {
     fn drop(&mut self) {
         // release the flock first, so that it is free once the registry entry is gone
         self.file = None;
-        OPEN_IN_PROCESS
-            .lock()
-            .get_or_insert_default()
-            .remove(&self.key);
+        OPEN_IN_PROCESS.lock().remove(&self.key);
     }
 }
 

@@ -55,20 +55,12 @@ pub(crate) struct MaintenanceScheduler {
     /// The log entries that the store has executed since this counter last triggered a flush: their
     /// size, plus their cost divided by `COST_PER_LOG_BYTE`.
     unflushed_log_bytes: AtomicU64,
-    /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
-    /// pending.
-    flush_retry_at_ms: AtomicU64,
     pub flush_count: AtomicU64,
-    pub flush_disk_full_count: AtomicU64,
     /// The store's `written_bytes` at the last check of free space.
     written_bytes_at_space_check: AtomicU64,
-    /// When to retry a failed write of the incarnations file. Zero if no retry is pending.
-    incarnations_retry_at_ms: AtomicU64,
-    /// The store's size on disk at the last maintenance run.
-    pub store_bytes: AtomicU64,
 }
 
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct Requests {
     flush: bool,
     compact: bool,
@@ -96,18 +88,25 @@ impl MaintenanceScheduler {
             wake: Default::default(),
             groups_to_compact: Default::default(),
             unflushed_log_bytes: Default::default(),
-            flush_retry_at_ms: Default::default(),
             flush_count: Default::default(),
-            flush_disk_full_count: Default::default(),
             written_bytes_at_space_check: Default::default(),
-            incarnations_retry_at_ms: Default::default(),
-            store_bytes: Default::default(),
         }
     }
 
     pub fn wake_thread(&self) {
         let _guard = self.requests.lock();
         self.wake.notify_all();
+    }
+
+    fn wait_for_request(&self, health: &Health) {
+        let mut requests = self.requests.lock();
+        if *requests == Requests::default() && !health.stopped() {
+            self.wake.wait_for(&mut requests, POLL_INTERVAL);
+        }
+    }
+
+    fn take_requests(&self) -> Requests {
+        std::mem::take(&mut self.requests.lock())
     }
 
     pub fn request_flush(&self) {
@@ -195,6 +194,25 @@ impl LastLogWrite {
     }
 }
 
+/// When to retry a failed operation, on the engine's clock.
+#[derive(Default)]
+pub(crate) struct RetryTimer(Mutex<Option<u64>>);
+
+impl RetryTimer {
+    fn start(&self, clock: &Clock) {
+        *self.0.lock() = Some(clock.ms() + POLL_INTERVAL.as_millis() as u64);
+    }
+
+    /// Returns true if a retry was pending.
+    fn cancel(&self) -> bool {
+        self.0.lock().take().is_some()
+    }
+
+    fn is_due(&self, clock: &Clock) -> bool {
+        self.0.lock().is_some_and(|due_ms| clock.ms() >= due_ms)
+    }
+}
+
 /// The maintenance thread.
 pub(crate) struct Maintainer {
     pub scheduler: Arc<MaintenanceScheduler>,
@@ -208,10 +226,7 @@ pub(crate) struct Maintainer {
     pub clock: Clock,
     pub subscribers: Arc<Subscribers>,
     pub health: Arc<Health>,
-}
-
-impl Maintainer {
-    /// Returns true if it is time to retry a flush that failed on a full disk.
+    /// Retries a flush that failed on a full disk.
     ///
     /// SAFETY: the disk-full state ends when space is available again.
     /// Claim:   the store does not keep reporting a full disk after space has been freed.
@@ -219,34 +234,28 @@ impl Maintainer {
     ///          the free space. The failed flush is therefore retried on a timer, and a successful
     ///          flush clears the state.
     /// Tested:  tests/engine/memory_disk.rs, a_full_store_detects_free_space_without_a_new_write.
-    fn is_flush_retry_due(&self) -> bool {
-        let retry_at = self.scheduler.flush_retry_at_ms.load(Ordering::Relaxed);
-        retry_at != 0 && self.clock.ms() >= retry_at
-    }
+    pub flush_retry: RetryTimer,
+    pub incarnations_retry: RetryTimer,
+    /// The store's size on disk at the last run.
+    pub store_bytes: AtomicU64,
+}
 
+impl Maintainer {
     /// Body of the maintenance thread. Returns when the engine stops.
     pub fn run(&self) {
         let mut last_log_write = LastLogWrite::default();
         while !self.health.stopped() {
-            let requests = {
-                let mut requests = self.scheduler.requests.lock();
-                let idle = !requests.flush
-                    && !requests.compact
-                    && !requests.write_incarnations
-                    && !requests.check_space;
-                if idle && !self.health.stopped() {
-                    self.scheduler.wake.wait_for(&mut requests, POLL_INTERVAL);
-                }
-                std::mem::take(&mut *requests)
-            };
+            self.scheduler.wait_for_request(&self.health);
+            let requests = self.scheduler.take_requests();
             if !self.health.stopped() {
-                if requests.write_incarnations || self.is_incarnations_retry_due() {
+                if requests.write_incarnations || self.incarnations_retry.is_due(&self.clock) {
                     self.write_incarnations();
                 }
                 let is_emergency_flush = self
                     .disk_space
                     .release_reserve_if_low(self.store.unflushed_bytes());
-                let flush = requests.flush || is_emergency_flush || self.is_flush_retry_due();
+                let flush =
+                    requests.flush || is_emergency_flush || self.flush_retry.is_due(&self.clock);
                 let reclaim = self.store.is_reclaim_due(self.clock.ms(), flush);
                 self.run_once(flush || reclaim);
                 if reclaim && !self.health.stopped() {
@@ -263,10 +272,10 @@ impl Maintainer {
     /// Runs the requested maintenance in stepped mode (the simulator's mode, without threads).
     /// Returns false if none was requested.
     pub fn step(&self) -> bool {
-        let requests = std::mem::take(&mut *self.scheduler.requests.lock());
-        let flush = requests.flush || self.is_flush_retry_due();
+        let requests = self.scheduler.take_requests();
+        let flush = requests.flush || self.flush_retry.is_due(&self.clock);
         let must_write_incarnations =
-            requests.write_incarnations || self.is_incarnations_retry_due();
+            requests.write_incarnations || self.incarnations_retry.is_due(&self.clock);
         if must_write_incarnations {
             self.write_incarnations();
         }
@@ -290,20 +299,14 @@ impl Maintainer {
         };
         match outcome {
             Ok(()) if flush => {
-                self.scheduler.flush_retry_at_ms.store(0, Ordering::Relaxed);
+                self.flush_retry.cancel();
                 self.disk_space.set_store_full(false);
                 self.scheduler.flush_count.fetch_add(1, Ordering::Relaxed);
             }
             Ok(()) => {}
             Err(StoreError::DiskFull { .. }) => {
-                let retry_at = self.clock.ms() + POLL_INTERVAL.as_millis() as u64;
-                self.scheduler
-                    .flush_retry_at_ms
-                    .store(retry_at, Ordering::Relaxed);
+                self.flush_retry.start(&self.clock);
                 self.disk_space.set_store_full(true);
-                self.scheduler
-                    .flush_disk_full_count
-                    .fetch_add(1, Ordering::Relaxed);
             }
             Err(error) => {
                 return self.health.fail(
@@ -329,8 +332,7 @@ impl Maintainer {
         // Adjusts the throttling of RocksDB's own compactions, which are unrelated to log
         // compaction.
         self.store.update_compaction_throttle();
-        self.scheduler
-            .store_bytes
+        self.store_bytes
             .store(self.store.status().bytes, Ordering::Relaxed);
         if flush {
             self.subscribers.wake_all();
@@ -369,25 +371,15 @@ impl Maintainer {
     /// by then. A failed write is therefore retried until it succeeds. Stopping the node instead
     /// would lose the suspicion.
     fn write_incarnations(&self) {
-        let retry_at = match self.incarnations.write() {
-            Ok(()) => 0,
-            Err(_) => self.clock.ms() + POLL_INTERVAL.as_millis() as u64,
-        };
-        self.scheduler
-            .incarnations_retry_at_ms
-            .store(retry_at, Ordering::Relaxed);
-    }
-
-    fn is_incarnations_retry_due(&self) -> bool {
-        let retry_at = &self.scheduler.incarnations_retry_at_ms;
-        (1..=self.clock.ms()).contains(&retry_at.load(Ordering::Relaxed))
+        match self.incarnations.write() {
+            Ok(()) => _ = self.incarnations_retry.cancel(),
+            Err(_) => self.incarnations_retry.start(&self.clock),
+        }
     }
 
     /// Writes any pending change of the incarnations file when the engine closes.
     pub fn on_close(&self) {
-        let retry_at = &self.scheduler.incarnations_retry_at_ms;
-        let is_requested = std::mem::take(&mut self.scheduler.requests.lock().write_incarnations);
-        if is_requested || retry_at.load(Ordering::Relaxed) != 0 {
+        if self.scheduler.take_requests().write_incarnations || self.incarnations_retry.cancel() {
             self.write_incarnations();
         }
     }

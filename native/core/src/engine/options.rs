@@ -110,32 +110,20 @@ impl Options {
 }
 
 pub(super) fn validate_options(options: &Options) -> Result<(), EngineError> {
-    let require = |condition: bool, message: &str| {
-        if condition {
-            Ok(())
-        } else {
-            Err(EngineError::new(ErrorCode::Config, message))
-        }
+    let message = if !options.stepped && options.read_threads == 0 {
+        "readThreads must be at least 1"
+    } else if options.read_threads > 64 {
+        "readThreads must be at most 64"
+    } else if options.queue_bytes_max == 0 {
+        "queueBytesMax must be positive"
+    } else if options.results_bytes_max == 0 {
+        "resultsBytesMax must be positive"
+    } else if options.responses_bytes_max == 0 {
+        "responsesBytesMax must be positive"
+    } else if options.flush_log_bytes == 0 {
+        "flushLogBytes must be positive"
+    } else {
+        return Ok(());
     };
-    require(
-        options.stepped || options.read_threads > 0,
-        "readThreads must be at least 1",
-    )?;
-    require(options.read_threads <= 64, "readThreads must be at most 64")?;
-    require(
-        options.queue_bytes_max > 0,
-        "queueBytesMax must be positive",
-    )?;
-    require(
-        options.results_bytes_max > 0,
-        "resultsBytesMax must be positive",
-    )?;
-    require(
-        options.responses_bytes_max > 0,
-        "responsesBytesMax must be positive",
-    )?;
-    require(
-        options.flush_log_bytes > 0,
-        "flushLogBytes must be positive",
-    )
+    Err(EngineError::new(ErrorCode::Config, message))
 }

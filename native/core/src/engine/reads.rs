@@ -4,21 +4,20 @@
 //! Requests complete in any order. Each response carries the tag of its request, an id that the
 //! caller chose.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use parking_lot::{Condvar, Mutex};
-
 use super::clock::Clock;
-use super::completions::{CompletionQueues, Response};
+use super::completions::{CompletionQueues, Responder};
 use super::error::{EngineError, wal_read_error};
 use super::health::Health;
+use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::SnapshotId;
 use crate::store::{ReadSnapshot, ReadTier, Store, StoreError};
 use crate::wal::Wal;
 
-pub(crate) enum ReadRequest {
+/// A request to the read threads.
+pub enum ReadRequest {
     /// An encoded `ReadBatch` of point reads, and the RocksDB snapshot to read them from.
     Read {
         snapshot: ReadSnapshot,
@@ -28,7 +27,7 @@ pub(crate) enum ReadRequest {
     Scan { group: u32, request: Vec<u8> },
     /// An encoded `ChangeRequest`: one page of the group's recent key changes, for a watch.
     Changes { group: u32, request: Vec<u8> },
-    /// A search for expired keys.
+    /// A search for expired keys. Responds with a `CommandBatch` that would delete some of them.
     Expired { group: u32 },
     /// Scans from `start_key` until about `bytes` of keys and values have been read. Responds with
     /// their exact size and the last key scanned.
@@ -44,78 +43,8 @@ pub(crate) enum ReadRequest {
         to: u64,
         bytes_max: usize,
     },
-    /// One part (the header, a chunk of rows, or the trailer) of a Raft snapshot file. `bytes` is
-    /// the part's estimated size.
-    SnapshotPart {
-        id: SnapshotId,
-        part_number: u32,
-        bytes: usize,
-    },
-}
-
-impl ReadRequest {
-    /// Returns the bytes that count against the caller's memory limit while the request is in
-    /// flight: the request's own size, or the expected response size for log entries and snapshot
-    /// parts.
-    fn bytes(&self) -> usize {
-        match self {
-            ReadRequest::Read { batch, .. } => batch.len(),
-            ReadRequest::Scan { request, .. } | ReadRequest::Changes { request, .. } => {
-                request.len()
-            }
-            ReadRequest::Expired { .. } => 0,
-            ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
-            ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
-            ReadRequest::SnapshotPart { bytes, .. } => *bytes,
-        }
-    }
-}
-
-struct Job {
-    request: ReadRequest,
-    reserved_bytes: usize,
-    tag: u32,
-    /// The queues of the JavaScript thread that receives the response.
-    completions: Arc<CompletionQueues>,
-}
-
-#[derive(Default)]
-pub(crate) struct ReadQueue {
-    jobs: Mutex<VecDeque<Job>>,
-    wake: Condvar,
-}
-
-impl ReadQueue {
-    /// Wakes all read threads, so that they notice that the engine has stopped.
-    pub fn wake_threads(&self) {
-        // The lock prevents a lost wake-up between a thread's check of `stopped` and its wait.
-        let _guard = self.jobs.lock();
-        self.wake.notify_all();
-    }
-
-    /// Drops all queued requests. This releases their RocksDB snapshots, which would otherwise keep
-    /// the store open.
-    pub fn clear(&self) {
-        self.jobs.lock().clear();
-    }
-
-    /// Queues a request. If too many are pending, responds with ERAFT_OVERLOADED instead.
-    pub fn submit(&self, request: ReadRequest, tag: u32, completions: &Arc<CompletionQueues>) {
-        let bytes = request.bytes();
-        match completions.reserve_response(bytes) {
-            Ok(()) => {
-                self.jobs.lock().push_back(Job {
-                    request,
-                    reserved_bytes: bytes,
-                    tag,
-                    completions: completions.clone(),
-                });
-                self.wake.notify_one();
-            }
-            Err(error) => completions
-                .push_response(Response::from_error(tag, &error), /* reserved */ None),
-        }
-    }
+    /// One part (the header, a chunk of rows, or the trailer) of a Raft snapshot file.
+    SnapshotPart { id: SnapshotId, part_number: u32 },
 }
 
 /// The outcome of `EngineHandle::read`.
@@ -136,9 +65,8 @@ const FRAME_HEADER_BYTES: usize = 8;
 /// `ReadBatch` that needs more goes to the background read threads.
 const INLINE_READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Serves the requests in a `ReadQueue`.
 pub(crate) struct ReadPool {
-    pub read_queue: Arc<ReadQueue>,
+    pub jobs: Arc<JobQueue<(ReadRequest, Responder)>>,
     pub store: Arc<Store>,
     pub wal: Arc<Wal>,
     pub snapshots: Arc<SnapshotManager>,
@@ -147,6 +75,27 @@ pub(crate) struct ReadPool {
 }
 
 impl ReadPool {
+    /// Queues a request. If too many are pending, responds with ERAFT_OVERLOADED instead.
+    pub fn submit(&self, request: ReadRequest, tag: u32, completions: &Arc<CompletionQueues>) {
+        // The bytes that count against the caller's memory limit while the request is in flight:
+        // its own size, or the expected response size for log entries and snapshot parts.
+        let bytes = match &request {
+            ReadRequest::Read { batch, .. } => batch.len(),
+            ReadRequest::Scan { request, .. } | ReadRequest::Changes { request, .. } => {
+                request.len()
+            }
+            ReadRequest::Expired { .. } => 0,
+            ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
+            ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
+            ReadRequest::SnapshotPart { id, .. } => self.snapshots.find(id).map_or(0, |reader| {
+                (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
+            }),
+        };
+        if let Some(responder) = completions.admit(tag, bytes) {
+            self.jobs.push((request, responder));
+        }
+    }
+
     /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
     /// See `EngineHandle::read`. `scratch` is a reusable buffer.
     pub fn read_frames(
@@ -206,18 +155,11 @@ impl ReadPool {
         out[..scratch.len()].copy_from_slice(scratch);
         for (tag, batch) in later_responses {
             match batch {
-                Err(error) => completions.push_response(
-                    Response::from_error(tag, &error),
-                    /* reserved bytes */ None,
-                ),
-                Ok((snapshot, batch)) => self.read_queue.submit(
-                    ReadRequest::Read {
-                        snapshot,
-                        batch: batch.to_vec(),
-                    },
-                    tag,
-                    completions,
-                ),
+                Err(error) => completions.reject(tag, &error),
+                Ok((snapshot, batch)) => {
+                    let batch = batch.to_vec();
+                    self.submit(ReadRequest::Read { snapshot, batch }, tag, completions)
+                }
             }
         }
         Ok(ReadOutcome::Written(scratch.len()))
@@ -226,85 +168,59 @@ impl ReadPool {
     /// Body of a read thread. Returns when the engine stops.
     pub fn run(&self) {
         while !self.health.stopped() {
-            let job = {
-                let mut jobs = self.read_queue.jobs.lock();
-                match jobs.pop_front() {
-                    Some(job) => job,
-                    None if self.health.stopped() => return,
-                    None => {
-                        self.read_queue.wake.wait(&mut jobs);
-                        continue;
-                    }
-                }
+            let Some((request, responder)) = self.jobs.pop() else {
+                self.jobs.wait(None, &self.health);
+                continue;
             };
             // Backpressure: wait while the JavaScript thread has too many uncollected responses.
-            job.completions
+            responder
+                .completions
                 .wait_for_responses_capacity(&|| self.health.stopped());
-            self.serve(job);
+            responder.respond_with(|out| self.serve(request, out));
         }
     }
 
     /// Serves the oldest request on the calling thread. The simulator calls this instead of running
     /// read threads. Returns false if there is no request.
     pub fn step(&self) -> bool {
-        let job = self.read_queue.jobs.lock().pop_front();
-        let had_job = job.is_some();
-        if let Some(job) = job {
-            self.serve(job);
-        }
-        had_job
+        let Some((request, responder)) = self.jobs.pop() else {
+            return false;
+        };
+        responder.respond_with(|out| self.serve(request, out));
+        true
     }
 
-    fn serve(&self, job: Job) {
-        let mut response = Response::new(job.tag);
-        let outcome = match job.request {
-            ReadRequest::Read { snapshot, batch } => self
-                .store
+    fn serve(&self, request: ReadRequest, out: &mut Vec<u8>) -> Result<(), EngineError> {
+        let store = &self.store;
+        match request {
+            ReadRequest::Read { snapshot, batch } => {
                 // `ReadTier::All` allows reading from disk, not only from caches.
-                .read(&snapshot, &batch, ReadTier::All, &mut response.bytes)
-                .map(drop)
-                .map_err(EngineError::from),
-            ReadRequest::Scan { group, request } => self
-                .store
-                .scan(group, &request, self.clock.ms(), &mut response.bytes)
-                .map_err(EngineError::from),
-            ReadRequest::Changes { group, request } => self
-                .store
-                .changes(group, &request, &mut response.bytes)
-                .map_err(EngineError::from),
-            ReadRequest::Expired { group } => self
-                .store
-                .find_expired_keys(group, &mut response.bytes)
-                .map_err(EngineError::from),
+                store.read(&snapshot, &batch, ReadTier::All, out)?;
+            }
+            ReadRequest::Scan { group, request } => {
+                store.scan(group, &request, self.clock.ms(), out)?
+            }
+            ReadRequest::Changes { group, request } => store.changes(group, &request, out)?,
+            ReadRequest::Expired { group } => store.find_expired_keys(group, out)?,
             ReadRequest::MeasureSize {
                 group,
                 start_key,
                 bytes,
-            } => self
-                .store
-                .measure_live_bytes(group, &start_key, bytes, &mut response.bytes)
-                .map_err(EngineError::from),
+            } => store.measure_live_bytes(group, &start_key, bytes, out)?,
             ReadRequest::LogEntries {
                 group,
                 from,
                 to,
                 bytes_max,
-            } => self
-                .wal
-                .read(group, from, to, bytes_max)
-                .map(|records| response.bytes.extend_from_slice(&records))
-                .map_err(|e| wal_read_error(&e)),
-            ReadRequest::SnapshotPart {
-                id,
-                part_number: number,
-                ..
-            } => self.snapshots.read_part(&id, number, &mut response.bytes),
-        };
-        if let Err(error) = outcome {
-            response = Response::from_error(job.tag, &error);
+            } => {
+                let records = self.wal.read(group, from, to, bytes_max);
+                out.extend(records.map_err(|e| wal_read_error(&e))?);
+            }
+            ReadRequest::SnapshotPart { id, part_number } => {
+                self.snapshots.read_part(&id, part_number, out)?
+            }
         }
-        job.completions
-            .push_response(response, Some(job.reserved_bytes));
+        Ok(())
     }
 }
 

@@ -23,8 +23,8 @@ use super::data_dir::{
 };
 use super::error::{EngineError, ErrorCode};
 use super::groups::META_GROUP;
+use super::handle::Engine;
 use super::identity::{Identity, xor_with_origin_id};
-use super::lifecycle::Engine;
 use super::lock::DirLock;
 use super::memory_disk;
 use super::open::open_store;

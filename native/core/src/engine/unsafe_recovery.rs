@@ -18,11 +18,11 @@
 
 use std::path::PathBuf;
 
+use super::data_dir::DataDir;
 use super::dir_swap;
 use super::error::EngineError;
-use super::groups::META_GROUP;
-use super::identity::xor_with_origin_id;
-use super::lifecycle::Engine;
+use super::groups::{Groups, META_GROUP};
+use super::identity::{Identity, xor_with_origin_id};
 use super::options::Options;
 use super::replay::replay;
 use super::restore::{self, check_restorable, create_cluster_dir};
@@ -30,50 +30,62 @@ use super::snapshots::log_base::key_range_of;
 use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::{Reader, SnapshotId};
 use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
-use crate::sys::FileSystem;
 use crate::wal::Wal;
 
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
-/// Builds the data directory of a new cluster from all data of `survivor`, with the Raft
-/// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
-/// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
-/// the old data will be kept. Blocks.
-///
-/// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
-/// `node_id` and `bootstrap_id` of `options` are ignored.
-///
-/// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
-///   is changed then
-pub fn recover_data_dir(
-    survivor: &Engine,
-    snapshots: &[SnapshotId],
-    conf: Vec<u8>,
-    options: Options,
-) -> Result<PathBuf, EngineError> {
-    survivor.with_core(|core| {
-        if core.options.memory_disk.is_some() {
-            return Err(EngineError::bad_request(
-                "an in-memory disk cannot be recovered",
-            ));
-        }
-        let identity = *core.identity.lock();
-        let old_data_dir = core.dir.path().join(dir_swap::OLD_DATA_DIR);
+/// The survivor's data for one shard.
+struct SurvivingShard {
+    group: u32,
+    key_range: KeyRange,
+    /// A snapshot from the leader that is not installed yet, and is ahead of the shard's log.
+    received_snapshot: Option<Reader>,
+}
+
+/// The open data directory of the surviving node.
+pub(super) struct Survivor<'a> {
+    pub dir: &'a DataDir,
+    pub identity: Identity,
+    pub store: &'a Store,
+    pub wal: &'a Wal,
+    pub groups: &'a Groups,
+    pub snapshots: &'a SnapshotManager,
+}
+
+impl Survivor<'_> {
+    /// Builds the data directory of a new cluster from all data of the survivor, with the Raft
+    /// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
+    /// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
+    /// the old data will be kept. Blocks.
+    ///
+    /// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
+    /// `node_id` and `bootstrap_id` of `options` are ignored.
+    ///
+    /// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
+    ///   is changed then
+    pub fn recover(
+        &self,
+        snapshots: &[SnapshotId],
+        conf: Vec<u8>,
+        options: Options,
+    ) -> Result<PathBuf, EngineError> {
+        let identity = self.identity;
+        let old_data_dir = self.dir.path().join(dir_swap::OLD_DATA_DIR);
         // Detect a repeated recovery. A directory that an earlier recovery built has the old data
         // set aside, and is `uninitialized` until its node first votes.
-        if identity.uninitialized && dir_swap::exists(core.dir.fs(), &old_data_dir)? {
+        if identity.uninitialized && dir_swap::exists(self.dir.fs(), &old_data_dir)? {
             return Ok(old_data_dir); // nothing left to do
         }
-        let groups = core.store.groups();
+        let groups = self.store.groups();
         // The new cluster continues from the highest index, term and revision of any shard.
-        let applied = groups.iter().map(|group| core.store.applied(*group));
+        let applied = groups.iter().map(|group| self.store.applied(*group));
         let applied = applied
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default();
-        check_restorable(applied, &conf, core.dir.path())?;
+        check_restorable(applied, &conf, self.dir.path())?;
         let options = Options {
-            dir: dir_swap::prepare(core.dir.fs(), core.dir.path())?,
+            dir: dir_swap::prepare(self.dir.fs(), self.dir.path())?,
             node_id: identity.node_id,
             // Only nodes with the same bootstrap id can form a cluster. It is derived from the
             // configuration. A restore or recovery XORs it with a random *origin id*. Remove the
@@ -91,132 +103,100 @@ pub fn recover_data_dir(
         origin_id[..8].fill(0);
         create_cluster_dir(options, origin_id, |store| {
             let merged = store.create_staged_state();
-            for shard in
-                &mut surviving_shards(&core.store, &core.snapshots, core.dir.fs(), snapshots)?
-            {
-                let group = core.groups.get_or_create(shard.group);
-                let last_index = group.durable_index(core.wal.durable_seq());
-                recover_shard(&core.store, &core.wal, last_index, store, &merged, shard)?;
+            for shard in &mut self.shards(snapshots)? {
+                self.recover_shard(store, &merged, shard)?;
             }
             store.merge_shards(META_GROUP, &merged, Deadlines::Absolute)?;
             Ok(conf)
         })
-        .inspect_err(|_| dir_swap::abort(core.dir.path()))?;
-        dir_swap::commit(core.dir.fs(), core.dir.path())?;
+        .inspect_err(|_| dir_swap::abort(self.dir.path()))?;
+        dir_swap::commit(self.dir.fs(), self.dir.path())?;
         Ok(old_data_dir)
-    })
-}
-
-/// The survivor's data for one shard.
-struct SurvivingShard {
-    group: u32,
-    key_range: KeyRange,
-    /// A snapshot from the leader that is not installed yet, and is ahead of the shard's log.
-    received_snapshot: Option<Reader>,
-}
-
-/// Lists the shards in key order. Two shards have the same start key if the older one (the lower
-/// group id) has not applied the split that handed its keys to the newer one. The older one comes
-/// first, so that the newer one overwrites its data.
-fn surviving_shards(
-    old_store: &Store,
-    manager: &SnapshotManager,
-    fs: &dyn FileSystem,
-    snapshots: &[SnapshotId],
-) -> Result<Vec<SurvivingShard>, EngineError> {
-    let mut shards = Vec::new();
-    for id in snapshots {
-        let found = manager.find(id);
-        let Some(found) = found else {
-            return Err(EngineError::bad_request("the snapshot does not exist"));
-        };
-        let reader = Reader::open_single(fs, found.path())?;
-        shards.push(SurvivingShard {
-            group: reader.header().group,
-            key_range: key_range_of(reader.header()),
-            received_snapshot: Some(reader),
-        });
     }
-    let mut groups = old_store.groups();
-    if !groups.contains(&META_GROUP) {
-        groups.push(META_GROUP); // its data may be entirely in the log
-    }
-    groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
-    shards.extend(groups.into_iter().map(|group| SurvivingShard {
-        group,
-        key_range: old_store.key_range_and_size(group).unwrap_or_default().0,
-        received_snapshot: None,
-    }));
-    shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
-    Ok(shards)
-}
 
-/// Copies the shard into the new directory's `store` under the same group id, and replays the rest
-/// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
-/// go into `merged`, a state that is still under construction (*staged*).
-fn recover_shard(
-    old_store: &Store,
-    old_wal: &Wal,
-    last_index: u64,
-    store: &Store,
-    merged: &StagedState,
-    shard: &mut SurvivingShard,
-) -> Result<(), EngineError> {
-    // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
-    // written to it also belong to `merged`. Only the meta group's own rows, such as the user
-    // accounts, are kept.
-    let staged = store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
-    let staged = staged?;
-    if let Some(reader) = &mut shard.received_snapshot {
-        return restore::load_snapshot(store, shard.group, &staged, reader);
-    }
-    copy_applied_state(old_store, store, shard.group, &staged)?;
-    replay(old_wal, store, shard.group, last_index)
-}
-
-/// Copies the group's applied state into `store`.
-fn copy_applied_state(
-    old_store: &Store,
-    store: &Store,
-    group: u32,
-    staged: &StagedState,
-) -> Result<(), EngineError> {
-    let Some(mut export) = old_store.export(group) else {
-        let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
-        return activate_state(store, group, staged, key_range, applied); // all data is in the log
-    };
-    let mut is_done = false;
-    while !is_done {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        // The visit pauses when the closure returns true, and the next call resumes it.
-        let exported = export.visit_rows(&mut |key, value| {
-            bytes += key.len() + value.len();
-            rows.push((key.to_vec(), value.to_vec()));
-            bytes >= COPY_BATCH_BYTES
-        });
-        is_done = exported?;
-        let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
-        store.add_rows(staged, &mut rows)?;
-    }
-    let (key_range, applied) = (export.key_range().clone(), export.applied());
-    activate_state(store, group, staged, key_range, applied)
-}
-
-/// Makes the `staged` rows the state of `group`.
-fn activate_state(
-    store: &Store,
-    group: u32,
-    staged: &StagedState,
-    key_range: KeyRange,
-    applied: AppliedPosition,
-) -> Result<(), EngineError> {
-    store
-        .install_state(
+    /// Lists the shards in key order. Two shards have the same start key if the older one (the lower
+    /// group id) has not applied the split that handed its keys to the newer one. The older one comes
+    /// first, so that the newer one overwrites its data.
+    fn shards(&self, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, EngineError> {
+        let mut shards = Vec::new();
+        for id in snapshots {
+            let Some(found) = self.snapshots.find(id) else {
+                return Err(EngineError::bad_request("the snapshot does not exist"));
+            };
+            let reader = Reader::open_single(self.dir.fs(), found.path())?;
+            shards.push(SurvivingShard {
+                group: reader.header().group,
+                key_range: key_range_of(reader.header()),
+                received_snapshot: Some(reader),
+            });
+        }
+        let mut groups = self.store.groups();
+        if !groups.contains(&META_GROUP) {
+            groups.push(META_GROUP); // its data may be entirely in the log
+        }
+        groups.retain(|group| shards.iter().all(|shard| shard.group != *group));
+        shards.extend(groups.into_iter().map(|group| SurvivingShard {
             group,
-            staged,
-            key_range,
-            applied,
-            /* log_base: none */ &[],
-        )
-        .map_err(EngineError::from)
+            key_range: self.store.key_range_and_size(group).unwrap_or_default().0,
+            received_snapshot: None,
+        }));
+        shards.sort_by(|a, b| (&a.key_range.start, a.group).cmp(&(&b.key_range.start, b.group)));
+        Ok(shards)
+    }
+
+    /// Copies the shard into the new directory's `store` under the same group id, and replays the rest
+    /// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
+    /// go into `merged`, a state that is still under construction (*staged*).
+    fn recover_shard(
+        &self,
+        store: &Store,
+        merged: &StagedState,
+        shard: &mut SurvivingShard,
+    ) -> Result<(), EngineError> {
+        // `staged` shares the keyspace (RocksDB key prefix) of `merged`, so client keys that are
+        // written to it also belong to `merged`. Only the meta group's own rows, such as the user
+        // accounts, are kept.
+        let staged =
+            store.stage_shard_for_merge(merged, &shard.key_range, shard.group == META_GROUP);
+        let staged = staged?;
+        if let Some(reader) = &mut shard.received_snapshot {
+            return restore::load_snapshot(store, shard.group, &staged, reader);
+        }
+        self.copy_applied_state(store, shard.group, &staged)?;
+        let group = self.groups.get_or_create(shard.group);
+        let last_index = group.durable_index(self.wal.durable_seq());
+        replay(self.wal, store, shard.group, last_index)
+    }
+
+    /// Copies the group's applied state into `store`.
+    fn copy_applied_state(
+        &self,
+        store: &Store,
+        group: u32,
+        staged: &StagedState,
+    ) -> Result<(), EngineError> {
+        let activate = |key_range, applied| {
+            let no_log_base = &[];
+            Ok(store.install_state(group, staged, key_range, applied, no_log_base)?)
+        };
+        let Some(mut export) = self.store.export(group) else {
+            let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
+            return activate(key_range, applied); // all data is in the log
+        };
+        let mut is_done = false;
+        while !is_done {
+            let (mut rows, mut bytes) = (Vec::new(), 0);
+            // The visit pauses when the closure returns true, and the next call resumes it.
+            let exported = export.visit_rows(&mut |key, value| {
+                bytes += key.len() + value.len();
+                rows.push((key.to_vec(), value.to_vec()));
+                bytes >= COPY_BATCH_BYTES
+            });
+            is_done = exported?;
+            let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
+            store.add_rows(staged, &mut rows)?;
+        }
+        let (key_range, applied) = (export.key_range().clone(), export.applied());
+        activate(key_range, applied)
+    }
 }

@@ -127,11 +127,13 @@ const UNLIMITED: Option<u64> = None;
 
 /// Leaves no free space for either the WAL or the store.
 fn fill_disk(handle: &TestEngine) {
-    handle.engine().set_capacity(ZERO_BYTES).unwrap();
+    eraft_core::engine::limit_memory_disk(&handle.engine().memory_disk().unwrap(), ZERO_BYTES)
+        .unwrap();
 }
 
 fn free_disk(handle: &TestEngine) {
-    handle.engine().set_capacity(UNLIMITED).unwrap();
+    eraft_core::engine::limit_memory_disk(&handle.engine().memory_disk().unwrap(), UNLIMITED)
+        .unwrap();
 }
 
 #[test]

@@ -280,7 +280,7 @@ fn a_split_is_applied_as_soon_as_it_is_executed() {
 
     engine.start_execute_up_to(last_index);
     engine.wait_until(|| {
-        let executed_index = engine.executed(GROUP_1);
+        let executed_index = engine.group_progress(GROUP_1).map(|group| group.executed);
         executed_index == Ok(last_index) && splits_since_startup(&engine) == 1
     });
 

@@ -12,7 +12,9 @@ use std::ops::RangeInclusive;
 
 use eraft_core::engine::{
     EngineError, EngineHandle, ErrorCode, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
+    ReadRequest, SnapshotRequest,
 };
+use eraft_core::snapshot::{Announcement, SnapshotId};
 
 use super::batches::{
     Entry as KeyValue, GROUP, Page, Reply, ScanRequest, decode_read_result, decode_reply,
@@ -335,7 +337,94 @@ impl TestEngine {
 
     /// Requests encoded entries from the WAL on disk, and returns the request id.
     pub fn start_log_fetch(&self, indexes: RangeInclusive<u64>, bytes_max: usize) -> u32 {
-        let (first, last) = indexes.into_inner();
-        self.start_request(|id| self.fetch_records(GROUP, first, last, bytes_max, id))
+        let (from, to) = indexes.into_inner();
+        let request = ReadRequest::LogEntries {
+            group: GROUP,
+            from,
+            to,
+            bytes_max,
+        };
+        self.start_request(|id| self.submit_read(request, id))
+    }
+}
+
+type Submitted = Result<(), EngineError>;
+
+/// Shorthands for background requests. `tag` is the request id.
+impl TestEngine {
+    pub fn scan(&self, group: u32, tag: u32, request: &[u8]) -> Submitted {
+        self.submit_read(
+            ReadRequest::Scan {
+                group,
+                request: request.to_vec(),
+            },
+            tag,
+        )
+    }
+
+    pub fn read_snapshot_part(&self, &id: &SnapshotId, part_number: u32, tag: u32) -> Submitted {
+        self.submit_read(ReadRequest::SnapshotPart { id, part_number }, tag)
+    }
+
+    pub fn create_snapshot(&self, group: u32, tag: u32) -> Submitted {
+        self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
+    }
+
+    pub fn open_stream(&self, group: u32, cross_shard_snapshot_id: u64, tag: u32) -> Submitted {
+        self.submit_snapshot_request(
+            SnapshotRequest::OpenStream {
+                group,
+                cross_shard_snapshot_id,
+            },
+            tag,
+        )
+    }
+
+    pub fn read_stream(&self, stream_id: u32, tag: u32) -> Submitted {
+        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream_id }, tag)
+    }
+
+    pub fn receive_snapshot(&self, group: u32, announcement: Announcement, tag: u32) -> Submitted {
+        self.submit_snapshot_request(
+            SnapshotRequest::BeginReceive {
+                group,
+                announcement,
+            },
+            tag,
+        )
+    }
+
+    pub fn receive_part(&self, group: u32, part_number: u32, bytes: &[u8], tag: u32) -> Submitted {
+        self.submit_snapshot_request(
+            SnapshotRequest::ReceivePart {
+                group,
+                part_number,
+                bytes: bytes.to_vec(),
+            },
+            tag,
+        )
+    }
+
+    pub fn install_snapshot(
+        &self,
+        group: u32,
+        index: u64,
+        term: u64,
+        conf: Option<(u64, Vec<u8>)>,
+        tag: u32,
+    ) -> Submitted {
+        self.submit_snapshot_request(
+            SnapshotRequest::Install {
+                group,
+                index,
+                term,
+                conf,
+            },
+            tag,
+        )
+    }
+
+    pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Submitted {
+        self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
     }
 }

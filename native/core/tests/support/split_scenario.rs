@@ -123,7 +123,9 @@ impl SplitScenario {
             durable_indexes.insert(group, index);
         }
         // Starts to apply the record, without keeping the replies to its commands.
-        engine.apply(group, index, /* want_results */ false)?;
+        engine.apply(
+            group, index, /* want_results */ false, /* is_urgent */ true,
+        )?;
         engine.run_until_idle();
         if engine.applied_index_for_group(group)? < index {
             return Err(engine
@@ -143,7 +145,8 @@ impl SplitScenario {
     /// Checks that the group's state hash equals the one seen earlier at the same index: the state
     /// must depend only on the log. The first call for an index only records the hash.
     pub fn check_state_hash(&mut self, engine: &TestEngine, group: u32) -> Result<(), EngineError> {
-        let (applied_index, hash) = engine.digest(group)?;
+        let (applied, hash) = engine.try_with_store(|store| store.digest(group))?;
+        let applied_index = applied.index;
         let expected = self
             .state_hashes
             .entry((group, applied_index))

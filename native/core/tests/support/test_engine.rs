@@ -151,6 +151,7 @@ impl TestEngine {
         let has_threads = !dir.options.stepped;
         let handle = EngineHandle::new(engine, has_threads.then(|| Box::new(notify) as _))?;
         let recovered = handle
+            .engine()
             .recovered()
             .iter()
             .find(|state| state.log.group == GROUP);
@@ -172,7 +173,7 @@ impl TestEngine {
 
     /// Returns each Raft group's log and applied index, as found on disk when the engine opened.
     pub fn recovered_groups(&self) -> &[GroupRecovery] {
-        self.recovered()
+        self.engine().recovered()
     }
 
     /// Like `recovered_groups`, for an engine that has exactly one group.
@@ -228,11 +229,27 @@ impl TestEngine {
 
     /// Returns the last applied index that RocksDB has flushed to disk.
     pub fn flushed_index(&self) -> u64 {
-        self.flushed(GROUP).unwrap()
+        self.with_store(|store| store.flushed_index(GROUP)).unwrap()
     }
 
     pub fn applied_index_for_group(&self, group: u32) -> Result<u64, EngineError> {
         self.applied(group)
+    }
+
+    pub fn applied(&self, group: u32) -> Result<u64, EngineError> {
+        Ok(self.group_progress(group)?.applied)
+    }
+
+    pub fn revision(&self, group: u32) -> Result<u64, EngineError> {
+        Ok(self.group_progress(group)?.revision)
+    }
+
+    pub fn key_range_and_size(&self, group: u32) -> Result<Option<(KeyRange, u64)>, EngineError> {
+        self.with_store(|store| store.key_range_and_size(group))
+    }
+
+    pub fn tombstones(&self) -> Result<Vec<(u32, u64)>, EngineError> {
+        self.with_store(|store| store.removed_replicas())
     }
 
     pub fn applied_index(&self) -> u64 {
@@ -245,7 +262,8 @@ impl TestEngine {
     }
 
     pub fn state_hash_for_group(&self, group: u32) -> (u64, String) {
-        self.digest(group).unwrap()
+        let (applied, digest) = self.try_with_store(|store| store.digest(group)).unwrap();
+        (applied.index, digest)
     }
 
     pub fn key_range_for_group(&self, group: u32) -> Option<KeyRange> {
@@ -396,7 +414,7 @@ impl TestEngine {
         mode: ResultMode,
     ) -> Result<Work, EngineError> {
         let want_results = mode == ResultMode::KeepResults;
-        self.apply(GROUP, last_index, want_results)
+        self.apply(GROUP, last_index, want_results, /* is_urgent */ true)
             .map(Work::from_is_done)
     }
 
@@ -404,13 +422,17 @@ impl TestEngine {
     /// combine the queued entries of several groups in one RocksDB write. Returns
     /// `DoneOnCallingThread` only if the entries were already applied.
     pub fn queue_apply_for_group(&self, group: u32, last_index: u64) -> Work {
-        let is_done = self.apply_deferred(group, last_index, /* want_results */ false);
+        let is_done = self.apply(
+            group, last_index, /* want_results */ false, /* is_urgent */ false,
+        );
         Work::from_is_done(is_done.unwrap())
     }
 
     fn apply_and_wait(&self, group: u32, last_index: u64) {
-        self.apply(group, last_index, /* want_results */ false)
-            .unwrap();
+        self.apply(
+            group, last_index, /* want_results */ false, /* is_urgent */ true,
+        )
+        .unwrap();
         self.step_to_idle_or_wait_until(|| self.applied(group).unwrap() >= last_index);
     }
 

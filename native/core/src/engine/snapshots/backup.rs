@@ -6,6 +6,7 @@ use std::fmt;
 
 use crate::engine::cause::BackupDefect;
 use crate::engine::groups::META_GROUP;
+use crate::engine::identity::Hex;
 use crate::snapshot::Reader;
 
 /// Returns the first gap, overlap or misplaced snapshot of system keys, or `None` if the snapshots
@@ -74,9 +75,6 @@ fn format_key(key: &[u8]) -> String {
     match str::from_utf8(key) {
         _ if key.is_empty() => "the start".to_owned(),
         Ok(text) => format!("{text:?}"),
-        Err(_) => {
-            let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-            format!("0x{digits}")
-        }
+        Err(_) => format!("0x{}", Hex(key)),
     }
 }

@@ -167,15 +167,10 @@ impl Catalog {
     /// from the log, because the entries that follow them are gone. Returns true if any were
     /// dropped.
     pub fn drop_compacted(&mut self, compacted: &dyn Fn(u32) -> u64) -> bool {
-        let count_before = self.entries.len();
-        for position in (0..count_before).rev() {
-            let entry = &self.entries[position];
+        self.drop_if(|entry| {
             let header = entry.reader.header();
-            if header.index < compacted(header.group) && entry.hold_count == 0 {
-                self.drop_entry(position);
-            }
-        }
-        self.entries.len() < count_before
+            header.index < compacted(header.group) && entry.hold_count == 0
+        })
     }
 
     /// Drops the snapshots that have been unused for `IDLE_MS` and whose index is at most
@@ -183,26 +178,17 @@ impl Catalog {
     /// would keep its snapshot forever, because its log is not compacted any further. Returns true
     /// if any were dropped.
     pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
-        let count_before = self.entries.len();
-        for position in (0..count_before).rev() {
-            let entry = &mut self.entries[position];
+        self.drop_if(|entry| {
             let is_idle = entry.hold_count == 0
                 && now_ms >= *entry.idle_since.get_or_insert(now_ms) + IDLE_MS;
             let header = entry.reader.header();
-            if is_idle && header.index <= flushed(header.group) {
-                self.drop_entry(position);
-            }
-        }
-        self.entries.len() < count_before
+            is_idle && header.index <= flushed(header.group)
+        })
     }
 
     /// Drops all snapshots of a removed group, even if they are held.
     pub fn drop_group(&mut self, group: u32) {
-        for position in (0..self.entries.len()).rev() {
-            if self.entries[position].reader.header().group == group {
-                self.drop_entry(position);
-            }
-        }
+        self.drop_if(|entry| entry.reader.header().group == group);
     }
 
     /// Returns and forgets the files to delete, except those whose name a newer snapshot has
@@ -226,6 +212,14 @@ impl Catalog {
                 false => self.drop_entry(position),
             }
         }
+    }
+
+    /// Drops the matching snapshots, newest first. Returns true if there were any.
+    fn drop_if(&mut self, matches: impl FnMut(&mut CatalogedSnapshot) -> bool) -> bool {
+        let dropped: Vec<_> = self.entries.extract_if(.., matches).collect();
+        let paths = dropped.iter().map(|entry| entry.reader.path().to_owned());
+        self.pending_deletes.extend(paths.rev());
+        !dropped.is_empty()
     }
 
     fn drop_entry(&mut self, position: usize) {

@@ -12,9 +12,10 @@
 
 use std::sync::Arc;
 
-use super::files::{ARCHIVE_DIR, CREATING_SUFFIX, snapshot_dir_path, snapshot_path, with_suffix};
-use super::manager::{Responder, SnapshotManager};
+use super::files::{ARCHIVE_DIR, CREATING_SUFFIX, create_snapshot_dir, snapshot_path, with_suffix};
+use super::manager::SnapshotManager;
 use super::stream::backup_aborted;
+use crate::engine::completions::Responder;
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::groups::Groups;
@@ -77,7 +78,7 @@ impl Creator {
     pub(super) fn cancel(&self, task: CreateTask, responder: Responder, error: EngineError) {
         task.writer.abandon(self.dir.fs());
         drop(task.export);
-        responder.reject(error);
+        responder.respond_with(|_| Err(error));
     }
 
     /// Prepares the task and creates its temporary file, unless the latest snapshot is up to date.
@@ -90,20 +91,12 @@ impl Creator {
     ) -> Result<Option<Box<CreateTask>>, EngineError> {
         let export = self.export(group, /* current state */ 0)?;
         let header = self.build_header(group, &export, sequence);
-        let latest = self
-            .snapshots
-            .catalog
-            .lock()
-            .latest(group)
-            .map(|reader| reader.header().index);
+        let latest = self.snapshots.latest(group);
+        let latest = latest.map(|reader| reader.header().index);
         if purpose == Purpose::Replication && latest == Some(header.index) {
             return Ok(None);
         }
-        let snapshot_dir = snapshot_dir_path(self.dir.path());
-        self.dir
-            .fs()
-            .create_dir(&snapshot_dir)
-            .map_err(|e| io_error(&snapshot_dir, &e))?;
+        create_snapshot_dir(&self.dir)?;
         let path = snapshot_path(self.dir.path(), (group, header.index, header.term));
         // An unfinished archive is in the snapshot directory too, where startup finds and deletes
         // it.
@@ -219,11 +212,9 @@ impl Creator {
             .and_then(|_| Reader::open_single(fs, &path));
         match finished {
             Ok(reader) => {
-                // The catalog lists the snapshot files. Adding this one unlists the group's older
-                // ones, unless they are in use. `delete_dropped_files` then deletes the unlisted
-                // files.
-                self.snapshots.catalog.lock().add(reader);
-                self.snapshots.delete_dropped_files();
+                // This also deletes the group's older snapshots, unless they are in use.
+                self.snapshots
+                    .update_catalog_now(|catalog| catalog.add(reader));
                 Ok(())
             }
             Err(error) => {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::engine::data_dir::SNAPSHOT_DIR;
+use crate::engine::data_dir::{DataDir, SNAPSHOT_DIR};
 use crate::engine::error::EngineError;
 use crate::engine::os_error::io_error;
 use crate::snapshot::{SnapshotKey, snapshot_key_from_name, snapshot_name};
@@ -15,6 +15,11 @@ pub(super) const RECEIVING_SUFFIX: &str = ".part";
 
 pub(super) fn snapshot_dir_path(dir: &Path) -> PathBuf {
     dir.join(SNAPSHOT_DIR)
+}
+
+pub(super) fn create_snapshot_dir(dir: &DataDir) -> Result<(), EngineError> {
+    let path = snapshot_dir_path(dir.path());
+    dir.fs().create_dir(&path).map_err(|e| io_error(&path, &e))
 }
 
 pub(super) fn snapshot_path(dir: &Path, key: SnapshotKey) -> PathBuf {

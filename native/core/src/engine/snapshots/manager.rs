@@ -1,22 +1,21 @@
 //! The requests to the snapshot thread, and the state that it shares with other threads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::catalog::Catalog;
-use crate::engine::completions::{CompletionQueues, Response};
+use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::health::Health;
+use crate::engine::job_queue::JobQueue;
 use crate::snapshot::{Announcement, CHUNK_TARGET_BYTES, Reader, SnapshotError, SnapshotId};
 use crate::store::IncrementalDigest;
 
 /// A request to the snapshot thread.
-pub(crate) enum SnapshotRequest {
+pub enum SnapshotRequest {
     /// Creates a snapshot of the applied state.
     Create { group: u32 },
     /// Writes the applied state to an archive. The response is its path within the data directory.
@@ -45,6 +44,7 @@ pub(crate) enum SnapshotRequest {
     },
     /// Installs the received snapshot with this last `index` and `term`. `conf`, if given, is an
     /// encoded Raft configuration with its log index, to use instead of the one in the snapshot.
+    /// The caller must not append or apply entries until the response arrives.
     Install {
         group: u32,
         index: u64,
@@ -52,41 +52,14 @@ pub(crate) enum SnapshotRequest {
         conf: Option<(u64, Vec<u8>)>,
     },
     /// Permanently removes the group's replica. Records a tombstone, which keeps replicas with ids
-    /// up to `replica_id` from being created on this node again.
+    /// up to `replica_id` from being created on this node again. The caller must not use the group
+    /// until the response arrives.
     RemoveReplica { group: u32, replica_id: u64 },
-}
-
-/// Sends the response to one request. `completions` are the queues of the JavaScript thread that
-/// made the request, `tag` is the request's id, and `reserved_bytes` the space reserved for it in
-/// the response queue.
-pub(super) struct Responder {
-    pub(super) completions: Arc<CompletionQueues>,
-    tag: u32,
-    reserved_bytes: usize,
-}
-
-impl Responder {
-    pub(super) fn reject(self, error: EngineError) {
-        self.respond(Err::<&[u8], _>(error));
-    }
-
-    pub(super) fn respond(self, outcome: Result<impl AsRef<[u8]>, EngineError>) {
-        let response = match outcome {
-            Ok(bytes) => {
-                let mut response = Response::new(self.tag);
-                response.bytes.extend_from_slice(bytes.as_ref());
-                response
-            }
-            Err(error) => Response::from_error(self.tag, &error),
-        };
-        self.completions
-            .push_response(response, Some(self.reserved_bytes));
-    }
 }
 
 /// A short piece of work for the snapshot thread. Longer work is a `Task`, which a `Request` job
 /// may start and which the thread then advances in steps.
-pub(super) enum Job {
+pub(crate) enum Job {
     Request(SnapshotRequest, Responder),
     CloseStream(u32),
     /// Closes the backup streams whose JavaScript thread has detached from the engine.
@@ -101,46 +74,20 @@ pub(super) enum Job {
 /// The snapshot state that the snapshot thread shares with other threads.
 pub(crate) struct SnapshotManager {
     dir: DataDir,
-    jobs: Mutex<VecDeque<Job>>,
-    wake: Condvar,
-    pub catalog: Mutex<Catalog>,
+    jobs: Arc<JobQueue<Job>>,
+    catalog: Mutex<Catalog>,
     /// For each group that is receiving a snapshot: the snapshot's last log index, and the path of
     /// its partial file.
     pub(super) receiving: Mutex<BTreeMap<u32, (u64, PathBuf)>>,
 }
 
 impl SnapshotManager {
-    pub fn new(dir: DataDir, catalog: Catalog) -> Self {
+    pub fn new(dir: DataDir, catalog: Catalog, jobs: Arc<JobQueue<Job>>) -> Self {
         Self {
             dir,
             catalog: Mutex::new(catalog),
-            jobs: Default::default(),
-            wake: Default::default(),
+            jobs,
             receiving: Default::default(),
-        }
-    }
-
-    fn push(&self, job: Job) {
-        self.jobs.lock().push_back(job);
-        self.wake.notify_all();
-    }
-
-    pub(super) fn take_job(&self) -> Option<Job> {
-        self.jobs.lock().pop_front()
-    }
-
-    pub(super) fn clear_jobs(&self) {
-        self.jobs.lock().clear();
-    }
-
-    /// Sleeps until a job arrives, the engine stops, or `timeout` has passed.
-    pub(super) fn wait_for_job(&self, timeout: Option<Duration>, health: &Health) {
-        let mut jobs = self.jobs.lock();
-        if jobs.is_empty() && !health.stopped() {
-            match timeout {
-                Some(timeout) => _ = self.wake.wait_for(&mut jobs, timeout),
-                None => self.wake.wait(&mut jobs),
-            }
         }
     }
 
@@ -149,7 +96,23 @@ impl SnapshotManager {
         self.catalog.lock().find(id).cloned()
     }
 
-    pub fn delete_dropped_files(&self) {
+    /// Returns the snapshot that the group created or received most recently.
+    pub fn latest(&self, group: u32) -> Option<Arc<Reader>> {
+        self.catalog.lock().latest(group).cloned()
+    }
+
+    /// Protects a snapshot from deletion until it is released. Returns false if it does not exist.
+    pub fn hold(&self, id: &SnapshotId) -> bool {
+        self.catalog.lock().hold(id)
+    }
+
+    /// Like `update_catalog`, for the snapshot thread, which deletes the files at once.
+    pub(super) fn update_catalog_now(&self, change: impl FnOnce(&mut Catalog)) {
+        change(&mut self.catalog.lock());
+        self.delete_dropped_files();
+    }
+
+    pub(super) fn delete_dropped_files(&self) {
         let paths = self.catalog.lock().take_pending_deletes();
         for path in paths {
             let _ = self.dir.fs().remove(&path);
@@ -164,8 +127,7 @@ impl SnapshotManager {
         part_number: u32,
         out: &mut Vec<u8>,
     ) -> Result<(), EngineError> {
-        let reader = self.find(id);
-        let Some(reader) = reader else {
+        let Some(reader) = self.find(id) else {
             return Err(EngineError::new(
                 ErrorCode::SnapshotLost,
                 "the snapshot no longer exists",
@@ -179,23 +141,17 @@ impl SnapshotManager {
         })
     }
 
-    pub fn wake_thread(&self) {
-        // Locking keeps the notification from falling between the thread's check and its wait.
-        let _guard = self.jobs.lock();
-        self.wake.notify_all();
-    }
-
     /// Updates the catalog, and schedules the deletion of the files that it drops.
     pub fn update_catalog(&self, change: impl FnOnce(&mut Catalog)) {
         change(&mut self.catalog.lock());
-        self.push(Job::DeleteFiles);
+        self.jobs.push(Job::DeleteFiles);
     }
 
     /// Deletes the unused snapshots that are older than the start of their group's log. `compacted`
     /// returns the last index that was discarded from a group's log.
     pub fn drop_compacted(&self, compacted: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_compacted(compacted) {
-            self.push(Job::DeleteFiles);
+            self.jobs.push(Job::DeleteFiles);
         }
     }
 
@@ -203,18 +159,18 @@ impl SnapshotManager {
     /// `flushed` returns a group's applied index that is durable in RocksDB.
     pub fn drop_idle(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_idle(now_ms, flushed) {
-            self.push(Job::DeleteFiles);
+            self.jobs.push(Job::DeleteFiles);
         }
     }
 
     /// Schedules closing a stream, which releases its RocksDB snapshot.
     pub fn close_stream(&self, stream_id: u32) {
-        self.push(Job::CloseStream(stream_id));
+        self.jobs.push(Job::CloseStream(stream_id));
     }
 
     /// Schedules `Job::CloseAbandonedStreams`.
     pub fn close_abandoned_streams(&self) {
-        self.push(Job::CloseAbandonedStreams);
+        self.jobs.push(Job::CloseAbandonedStreams);
     }
 
     /// Cancels the receipt of each snapshot whose index is at most `applied(group)`, its group's
@@ -222,7 +178,7 @@ impl SnapshotManager {
     pub fn cancel_obsolete_receives(&self, applied: &dyn Fn(u32) -> u64) {
         for (group, (index, _)) in &*self.receiving.lock() {
             if *index <= applied(*group) {
-                self.push(Job::CancelReceive(*group));
+                self.jobs.push(Job::CancelReceive(*group));
             }
         }
     }
@@ -235,17 +191,8 @@ impl SnapshotManager {
             SnapshotRequest::ReadStream { .. } => CHUNK_TARGET_BYTES,
             _ => 0,
         };
-        match completions.reserve_response(reserved_bytes) {
-            Ok(()) => {
-                let responder = Responder {
-                    completions: completions.clone(),
-                    tag,
-                    reserved_bytes,
-                };
-                self.push(Job::Request(request, responder));
-            }
-            Err(error) => completions
-                .push_response(Response::from_error(tag, &error), /* reserved */ None),
+        if let Some(responder) = completions.admit(tag, reserved_bytes) {
+            self.jobs.push(Job::Request(request, responder));
         }
     }
 }

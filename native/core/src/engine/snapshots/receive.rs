@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::files::{RECEIVING_SUFFIX, snapshot_dir_path, snapshot_path, with_suffix};
+use super::files::{
+    RECEIVING_SUFFIX, create_snapshot_dir, snapshot_dir_path, snapshot_path, with_suffix,
+};
 use super::manager::SnapshotManager;
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
@@ -80,11 +82,7 @@ impl Receivers {
         }
         self.by_group.remove(&group);
         self.snapshots.receiving.lock().remove(&group);
-        let snapshot_dir = snapshot_dir_path(self.dir.path());
-        self.dir
-            .fs()
-            .create_dir(&snapshot_dir)
-            .map_err(|e| io_error(&snapshot_dir, &e))?;
+        create_snapshot_dir(&self.dir)?;
         let path = snapshot_path(
             self.dir.path(),
             (group, announcement.index, announcement.term),
@@ -190,8 +188,8 @@ impl Receivers {
             self.snapshots.receiving.lock().remove(&group);
             // Adding the snapshot drops the group's older, unused ones from the catalog. Their
             // files are then deleted.
-            self.snapshots.catalog.lock().add(reader);
-            self.snapshots.delete_dropped_files();
+            self.snapshots
+                .update_catalog_now(|catalog| catalog.add(reader));
         } else {
             self.by_group.insert(group, receiver);
         }

@@ -134,8 +134,8 @@ impl Remover {
     /// because the store and the log hold all of the group's data.
     fn drop_snapshots(&self, receivers: &mut Receivers, group: u32) -> Result<(), EngineError> {
         receivers.cancel(group);
-        self.snapshots.catalog.lock().drop_group(group);
-        self.snapshots.delete_dropped_files();
+        self.snapshots
+            .update_catalog_now(|catalog| catalog.drop_group(group));
         remove_snapshot_files(self.dir.fs(), self.dir.path(), group)
     }
 

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use super::create::{CreateTask, Creator, Purpose};
 use super::install::{InstallTask, Installer};
-use super::manager::{Job, Responder, SnapshotManager, SnapshotRequest};
+use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
 use super::remove::{RemoveTask, Remover};
 use super::stream::Streams;
 use super::task::{StepOutcome, busy_error};
-use crate::engine::completions::CompletionQueues;
+use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::error::EngineError;
 use crate::engine::health::Health;
+use crate::engine::job_queue::JobQueue;
 use crate::snapshot::SnapshotKey;
 
 /// The bounds of the backoff for a task that is waiting for disk space, for a WAL write to become
@@ -51,6 +52,7 @@ impl Task {
 
 /// The state of the snapshot thread.
 pub(crate) struct SnapshotWorker {
+    jobs: Arc<JobQueue<Job>>,
     snapshots: Arc<SnapshotManager>,
     health: Arc<Health>,
     creator: Creator,
@@ -69,6 +71,7 @@ pub(crate) struct SnapshotWorker {
 
 impl SnapshotWorker {
     pub fn new(
+        jobs: Arc<JobQueue<Job>>,
         snapshots: Arc<SnapshotManager>,
         health: Arc<Health>,
         creator: Creator,
@@ -77,6 +80,7 @@ impl SnapshotWorker {
         receivers: Receivers,
     ) -> Self {
         Self {
+            jobs,
             snapshots,
             health,
             creator,
@@ -93,7 +97,7 @@ impl SnapshotWorker {
     /// Drops all jobs, tasks and streams, and with them their RocksDB snapshots. Partly received
     /// files are kept.
     pub fn clear(&mut self) {
-        self.snapshots.clear_jobs();
+        self.jobs.clear();
         self.tasks.clear();
         self.streams = Streams::default();
     }
@@ -126,7 +130,7 @@ impl SnapshotWorker {
                 }
                 StepOutcome::Idle => None,
             };
-            self.snapshots.wait_for_job(pause, &self.health);
+            self.jobs.wait(pause, &self.health);
         }
     }
 
@@ -148,8 +152,7 @@ impl SnapshotWorker {
                 return outcome;
             }
         }
-        let job = self.snapshots.take_job();
-        if let Some(job) = job {
+        if let Some(job) = self.jobs.pop() {
             self.last_job_was_stream_read =
                 matches!(job, Job::Request(SnapshotRequest::ReadStream { .. }, _));
             self.handle_job(job);
