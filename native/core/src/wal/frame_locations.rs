@@ -5,10 +5,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::WalError;
-use super::layout::{FrameHeader, FrameKind, SegmentHeader};
+use super::layout::{FrameHeader, FrameKind, SegmentHeader, segment_numbers, segment_path};
 use super::rebuild::oldest_segment_in;
 use super::scan::FrameScanner;
-use super::shared::{segment_numbers, segment_path};
 use crate::sys::{self, FileSystem};
 
 /// A frame's header and its position on disk.

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::WalError;
+use super::layout::segment_numbers;
 use super::recovery::recover;
 use super::repair_state::RepairState;
-use super::shared::segment_numbers;
 use super::types::GroupState;
 use crate::sys::{File, FileSystem, Lock, OpenMode};
 

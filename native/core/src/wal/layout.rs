@@ -9,6 +9,8 @@
 //!
 //! All integers are little-endian. Every structure starts and ends at a multiple of 8 bytes.
 
+use std::path::{Path, PathBuf};
+
 use crate::record;
 
 /// Stored in every segment header and frame header. Increment it for any format change, so that an
@@ -269,4 +271,35 @@ pub fn get_u32(bytes: &[u8], offset: usize) -> u32 {
 
 pub(super) fn get_u64(bytes: &[u8], offset: usize) -> u64 {
     u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
+}
+
+/// `<number>.log`: a segment.
+pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
+    dir.join(format!("{number:016x}.log"))
+}
+
+/// Returns the numbers of the segment files in `names`, in ascending order.
+pub fn segment_numbers(names: &[String]) -> Vec<u64> {
+    let segments = names.iter().filter_map(|name| file_number(name, ".log"));
+    let mut numbers: Vec<u64> = segments.collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// `<number>.spare`: a preallocated file that is ready to become a segment.
+pub fn spare_path(dir: &Path, number: u64) -> PathBuf {
+    dir.join(format!("{number:016x}.spare"))
+}
+
+/// `<number>.tmp`: a spare file that is still being preallocated.
+pub fn temporary_path(dir: &Path, number: u64) -> PathBuf {
+    dir.join(format!("{number:016x}.tmp"))
+}
+
+/// Returns the number in a WAL file name with the given suffix, or `None` for any other name.
+pub fn file_number(name: &str, suffix: &str) -> Option<u64> {
+    let digits = name.strip_suffix(suffix)?;
+    (digits.len() == 16)
+        .then(|| u64::from_str_radix(digits, 16).ok())
+        .flatten()
 }

@@ -47,17 +47,15 @@ mod repair_state;
 mod rewrite;
 mod salvage;
 mod scan;
-mod shared;
 mod state;
 mod submit;
-mod threads;
 mod types;
 mod writer;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 
 use parking_lot::Mutex;
 
@@ -66,20 +64,28 @@ pub use frame_locations::{FrameLocation, durable_frames};
 pub use inspect::{LogSummary, inspect_log};
 pub use types::{
     Base, Batch, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState,
-    SYNC_BUCKET_MICROS, TailRead, WalOptions, WalProgress, WalStatus,
+    SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus,
 };
 
+use crate::panics::catch_panic;
 use crate::sys::FileSystem;
-use shared::Shared;
-use state::ShutdownMode;
-use threads::Workers;
-use writer::StepOutcome;
+use prealloc::Preallocator;
+use repair_state::RepairFile;
+use state::{SharedState, ShutdownMode};
+use writer::{StepOutcome, Writer};
 
 /// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
 /// writes, as a crash would.
 pub struct Wal {
-    shared: Arc<Shared>,
-    workers: Arc<Workers>,
+    fs: Arc<dyn FileSystem>,
+    dir: PathBuf,
+    options: WalOptions,
+    shared: Arc<SharedState>,
+    /// Each worker is locked by its thread for as long as that runs. Without threads, `step` does
+    /// their work.
+    writer: Arc<Mutex<Writer>>,
+    preallocator: Arc<Mutex<Preallocator>>,
+    repair_file: Mutex<RepairFile>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -98,8 +104,8 @@ impl Wal {
         options: WalOptions,
         notify: Arc<dyn Fn() + Send + Sync>,
     ) -> Result<(Self, Vec<GroupState>), WalError> {
-        let has_threads = options.threads;
-        let (shared, workers) = open::open(fs, dir, options, notify)?;
+        let (shared, writer, preallocator, repair_file) =
+            open::open(fs.clone(), dir, options.clone(), notify)?;
         let groups = {
             let state = shared.state.lock();
             state
@@ -109,14 +115,39 @@ impl Wal {
                 .collect()
         };
         let wal = Self {
+            fs,
+            dir: dir.into(),
+            options,
             shared: Arc::new(shared),
-            workers: Arc::new(workers),
-            threads: Mutex::new(Vec::new()),
+            writer: Arc::new(Mutex::new(writer)),
+            preallocator: Arc::new(Mutex::new(preallocator)),
+            repair_file: Mutex::new(repair_file),
+            threads: Mutex::default(),
         };
-        if has_threads {
-            *wal.threads.lock() = threads::spawn(&wal.shared, &wal.workers)?;
+        if wal.options.threads {
+            wal.spawn("eraft-log", &wal.writer, Writer::run)?;
+            wal.spawn("eraft-segments", &wal.preallocator, Preallocator::run)?;
         }
         Ok((wal, groups))
+    }
+
+    /// Starts a worker's thread. Its error or panic becomes the WAL's fatal error.
+    fn spawn<W: Send + 'static>(
+        &self,
+        name: &str,
+        worker: &Arc<Mutex<W>>,
+        run: fn(&mut W, &SharedState) -> Result<(), WalError>,
+    ) -> Result<(), WalError> {
+        let (shared, worker) = (self.shared.clone(), worker.clone());
+        let body = move || match catch_panic(|| run(&mut worker.lock(), &shared)) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => shared.fail(error),
+            Err(message) => shared.fail(WalError::Panicked { message }),
+        };
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(body);
+        let thread = thread.map_err(WalError::io("start a thread for", &self.dir))?;
+        self.threads.lock().push(thread);
+        Ok(())
     }
 
     /// Queues a batch and wakes the writer. See `enqueue`.
@@ -137,7 +168,7 @@ impl Wal {
         let parsed = submit::parse(batch)?;
         let mut state = self.shared.state.lock();
         state.check_open()?;
-        submit::enqueue(&mut state, parsed, self.shared.options.segment_bytes)
+        submit::enqueue(&mut state, parsed, self.options.segment_bytes)
     }
 
     /// Wakes the writer thread. Without this call, queued batches wait until the writer's idle
@@ -153,13 +184,6 @@ impl Wal {
         self.shared.state.lock().durable_seq
     }
 
-    /// Returns the WAL sequence number up to which all terms and votes are durable. It can be ahead
-    /// of `durable_seq`, because votes are written before queued records.
-    pub fn durable_votes_seq(&self) -> u64 {
-        let state = self.shared.state.lock();
-        state.durable_votes_seq.max(state.durable_seq)
-    }
-
     /// Returns the first fatal write or sync error, which is permanent. After it, submissions above
     /// `durable_seq` may or may not be on disk.
     pub fn failure(&self) -> Option<WalError> {
@@ -169,22 +193,9 @@ impl Wal {
             .flatten()
     }
 
-    /// Copies records `from..=to` of a group into `out` from the *tail*, the in-memory cache of
-    /// recent records: at least one, and further ones up to `bytes_max`. Returns `Missing` if
-    /// `from` is not in memory. `tail_chunks` avoids the copy.
-    pub fn read_tail(
-        &self,
-        group_id: u32,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-        out: &mut Vec<u8>,
-    ) -> TailRead {
-        read::read_tail(&self.shared, group_id, (from, to), bytes_max, out)
-    }
-
-    /// Like `read_tail`, but returns shared buffers and the index of their last record. Returns
-    /// `None` if `from` is not in memory.
+    /// Returns records `from..=to` of a group from the *tail*, the in-memory cache of recent
+    /// records, without copying them: at least one, and further ones up to `bytes_max`. Also
+    /// returns the index of the last one. Returns `None` if `from` is not in memory.
     pub fn tail_chunks(
         &self,
         group_id: u32,
@@ -192,7 +203,8 @@ impl Wal {
         to: u64,
         bytes_max: usize,
     ) -> Option<(Vec<Chunk>, u64)> {
-        read::tail_chunks(&self.shared, group_id, from, to, bytes_max)
+        let state = self.shared.state.lock();
+        state.groups.get(&group_id)?.chunks(from, to, bytes_max)
     }
 
     /// Reads records `from..=to` of a group: at least one, and further ones up to `bytes_max`.
@@ -254,13 +266,7 @@ impl Wal {
         let wal_seq = {
             let mut state = self.shared.state.lock();
             state.check_open()?;
-            rebase::enqueue(
-                &mut state,
-                group_id,
-                base,
-                conf,
-                self.shared.options.segment_bytes,
-            )?
+            rebase::enqueue(&mut state, group_id, base, conf, self.options.segment_bytes)?
         };
         self.wake_writer();
         Ok(wal_seq)
@@ -282,7 +288,7 @@ impl Wal {
     /// Like `set_repaired`, for a group that has been removed. A new group with the same id then
     /// starts undamaged. Blocks. An `Io` error is not fatal for the WAL.
     pub fn clear_removed_group_damage(&self, group_id: u32) -> Result<(), WalError> {
-        remove_group::clear_damage(&self.shared, group_id)
+        self.repair_file.lock().remove_group(group_id)
     }
 
     /// Performs one unit of background work, such as writing and syncing one frame. Returns false
@@ -291,15 +297,14 @@ impl Wal {
     /// Panics unless `WalOptions::threads` is false.
     pub fn step(&self) -> bool {
         assert!(
-            !self.shared.options.threads,
+            !self.options.threads,
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
             // The second argument is `idle_timeout_elapsed`. It is always true, because there is no
             // idle timer without threads.
-            let outcome = self.workers.writer.lock().step(&self.shared, true)?;
-            Ok(outcome == StepOutcome::Progress
-                || self.workers.preallocator.lock().step(&self.shared)?)
+            let outcome = self.writer.lock().step(&self.shared, true)?;
+            Ok(outcome == StepOutcome::Progress || self.preallocator.lock().step(&self.shared)?)
         };
         work().unwrap_or_else(|error| {
             self.shared.fail(error);
@@ -327,7 +332,7 @@ impl Wal {
         };
         if let Some(spare) = extra {
             // If this fails, the next start adopts or deletes the file.
-            let _ = self.shared.fs.remove(&spare.path);
+            let _ = self.fs.remove(&spare.path);
         }
     }
 
@@ -336,7 +341,12 @@ impl Wal {
     ///
     /// After an `Io` error the group remains marked as damaged. The error is not fatal for the WAL.
     pub fn set_repaired(&self, group_id: u32) -> Result<(), WalError> {
-        repair::set_repaired(&self.shared, group_id)
+        let mut repair_file = self.repair_file.lock();
+        repair_file.set_repaired(group_id)?;
+        if let Some(group) = self.shared.state.lock().groups.get_mut(&group_id) {
+            group.damage = None;
+        }
+        repair_file.remove_if_finished(self.shared.newest_segment())
     }
 
     /// Returns the durable sequence numbers and a few status fields. Does not allocate, so it can
@@ -379,7 +389,7 @@ impl Wal {
             .lock()
             .closing
             .get_or_insert(ShutdownMode::Drain);
-        if self.shared.options.threads {
+        if self.options.threads {
             self.join_threads();
         } else {
             while self.step() {}
@@ -388,7 +398,7 @@ impl Wal {
         match &state.failure {
             Some(failure) => Err(failure.clone()),
             None if state.queue.is_empty() => Ok(()),
-            None => Err(WalError::io("write", &self.shared.dir)(
+            None => Err(WalError::io("write", &self.dir)(
                 std::io::ErrorKind::StorageFull.into(),
             )),
         }
@@ -396,12 +406,7 @@ impl Wal {
 
     fn join_threads(&self) {
         self.shared.wake_writer.notify_all();
-        let mut threads = self
-            .threads
-            .lock()
-            .drain(..)
-            .collect::<Vec<_>>()
-            .into_iter();
+        let mut threads = std::mem::take(&mut *self.threads.lock()).into_iter();
         // The writer is the first thread.
         let Some(writer) = threads.next() else { return };
         // A thread that panics stores the panic as the WAL's fatal error, so the result can be
@@ -426,11 +431,11 @@ impl Drop for Wal {
 #[doc(hidden)]
 pub mod internals {
     pub use super::items::{CheckpointedGroup, Item, items};
+    pub use super::layout::{segment_numbers, segment_path};
     pub use super::rebuild::Replayer;
     pub use super::repair::recover_or_repair;
     pub use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
     pub use super::salvage::SalvageScan;
     pub use super::scan::FrameScanner;
-    pub use super::shared::{segment_numbers, segment_path};
     pub use super::submit::parse as parse_submission;
 }

@@ -6,19 +6,15 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-
-use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
+use super::layout::{file_number, segment_numbers, spare_path};
 use super::prealloc::{Preallocator, SPARES_MAX};
-use super::recovery::Recovered;
 use super::repair;
-use super::shared::{Shared, file_number, segment_numbers, spare_path};
-use super::state::{Spare, State};
-use super::threads::Workers;
+use super::repair_state::RepairFile;
+use super::state::{SharedState, Spare, State};
 use super::types::{PAGE_BYTES, WalOptions};
-use super::writer::StepOutcome;
+use super::writer::{StepOutcome, Writer};
 use crate::sys::{FileSystem, OpenMode};
 
 /// Recovers the WAL and starts a new segment, because a file that a crash may have affected is
@@ -31,7 +27,7 @@ pub fn open(
     dir: &Path,
     options: WalOptions,
     notify: Arc<dyn Fn() + Send + Sync>,
-) -> Result<(Shared, Workers), WalError> {
+) -> Result<(SharedState, Writer, Preallocator, RepairFile), WalError> {
     options.validate()?;
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list_files = || fs.list(dir).map_err(WalError::io("list", dir));
@@ -39,8 +35,9 @@ pub fn open(
     // A non-empty `repair_groups` enables repair, and lists the groups known to exist on this node.
     // The random `salt` makes the names of quarantined files unique.
     let repair_options = (&options.repair_groups[..], options.salt);
-    let (Recovered { mut state, writer }, repair_state) =
+    let (recovered, repair_state) =
         repair::recover_or_repair(&*fs, dir, list_segments, repair_options)?;
+    let mut state = recovered.state;
     // Cache the space that all groups' Raft configurations take in a checkpoint.
     state.total_conf_item_bytes = state.sum_conf_item_bytes();
     let file_names = list_files()?;
@@ -50,27 +47,24 @@ pub fn open(
     let accepted_sizes = next_segment_bytes..=(2 * next_segment_bytes).min(options.segment_bytes);
     let (spares, last_spare_number) = adopt_spares(&*fs, dir, &file_names, &accepted_sizes)?;
     state.spares = spares;
-    let shared = Shared {
+    let shared = SharedState::new(state, notify, options.clock_micros.clone());
+    let mut writer = Writer::new(
+        fs.clone(),
+        dir.into(),
+        options.clone(),
+        recovered.active,
+        recovered.position,
+    );
+    let segment_bytes = options.segment_bytes;
+    let mut preallocator = Preallocator::new(fs.clone(), dir.into(), options, last_spare_number);
+    begin_segment(&shared, &mut writer, &mut preallocator, segment_bytes)?;
+    let mut repair_file = RepairFile {
         fs,
-        dir: dir.to_path_buf(),
-        options,
-        notify,
-        state: Mutex::new(state),
-        write_requested: AtomicBool::new(false),
-        wake_writer: Condvar::new(),
-        has_failed: AtomicBool::new(false),
-        wake_preallocator: Condvar::new(),
-        sync_stats: Default::default(),
-        repair_state: Mutex::new(repair_state),
+        dir: dir.into(),
+        state: repair_state,
     };
-    let workers = Workers {
-        writer: Mutex::new(writer),
-        preallocator: Mutex::new(Preallocator::new(last_spare_number)),
-    };
-    begin_segment(&shared, &workers)?;
-    // Delete the file that records a repair's progress, if that repair is complete.
-    repair::remove_state_if_repaired(&shared)?;
-    Ok((shared, workers))
+    repair_file.remove_if_finished(shared.newest_segment())?;
+    Ok((shared, writer, preallocator, repair_file))
 }
 
 /// Deletes unfinished spares (`.tmp`), and segments (`.log`) that are older than all recovered
@@ -124,20 +118,25 @@ fn adopt_spares(
 
 /// Prepares a spare if there is none, and starts a new segment in it. Succeeds without starting one
 /// if the disk is full.
-fn begin_segment(shared: &Shared, workers: &Workers) -> Result<(), WalError> {
+fn begin_segment(
+    shared: &SharedState,
+    writer: &mut Writer,
+    preallocator: &mut Preallocator,
+    segment_bytes: u64,
+) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
         // Each `step` does part of the preparation. It returns false if the disk has no space for a
         // spare of the normal size.
-        if !workers.preallocator.lock().step(shared)? {
-            workers.preallocator.lock().prepare_small(shared)?;
+        if !preallocator.step(shared)? {
+            preallocator.prepare_small(shared)?;
             break;
         }
     }
-    let Some(spare) = shared.take_spare() else {
+    let Some(spare) = shared.take_spare(segment_bytes) else {
         return Ok(());
     };
     // `rotate` writes a checkpoint to the spare and makes it the active segment.
-    match workers.writer.lock().rotate(shared, spare) {
+    match writer.rotate(shared, spare) {
         // The disk is full or a similar limit was reached. The writer thread retries later.
         Err(error) if error.is_resource_exhausted() => Ok(()),
         outcome => outcome.map(|outcome| debug_assert_eq!(outcome, StepOutcome::Progress)),

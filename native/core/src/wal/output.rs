@@ -5,10 +5,9 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use super::WalError;
-use super::shared::Shared;
 use super::state::Spare;
 use super::types::PAGE_BYTES;
-use crate::sys::{self, DIRECT_ALIGN, File, OpenMode};
+use crate::sys::{self, DIRECT_ALIGN, File, FileSystem, OpenMode};
 
 const _: () = assert!(PAGE_BYTES.is_multiple_of(DIRECT_ALIGN));
 
@@ -46,9 +45,9 @@ impl SegmentOutput {
 
     /// Opens the preallocated file `spare` for a new segment. Uses direct I/O if it is enabled and
     /// the file system supports it.
-    pub fn open(shared: &Shared, spare: &Spare) -> Result<Self, WalError> {
-        if shared.options.direct_io {
-            match shared.fs.open(&spare.path, OpenMode::Direct) {
+    pub fn open(fs: &dyn FileSystem, spare: &Spare, direct_io: bool) -> Result<Self, WalError> {
+        if direct_io {
+            match fs.open(&spare.path, OpenMode::Direct) {
                 Ok(file) => {
                     return Ok(Self {
                         file,
@@ -93,8 +92,7 @@ impl SegmentOutput {
                 .pages
                 .resize(direct_buffer.used_pages, Page(ZEROS));
         }
-        let bytes =
-            &mut direct_buffer.pages.as_flattened_mut()[..direct_buffer.used_pages * PAGE_BYTES];
+        let bytes = as_bytes(&mut direct_buffer.pages[..direct_buffer.used_pages]);
         let mut position = prefix_bytes;
         for slice in &slices {
             bytes[position..position + slice.len()].copy_from_slice(slice);
@@ -120,16 +118,10 @@ impl SegmentOutput {
 }
 
 /// Views a list of pages as one byte slice.
-trait Flatten {
-    fn as_flattened_mut(&mut self) -> &mut [u8];
-}
-
-impl Flatten for Vec<Page> {
-    fn as_flattened_mut(&mut self) -> &mut [u8] {
-        let length = self.len() * PAGE_BYTES;
-        // SAFETY: `Page` is `repr(C)` around a byte array of exactly its size (asserted above), so
-        // the vector's `length` bytes are initialised, contiguous and free of padding; the borrow
-        // of `self` lasts as long as the slice. Any byte pattern is a valid `Page`.
-        unsafe { std::slice::from_raw_parts_mut(self.as_mut_ptr().cast::<u8>(), length) }
-    }
+fn as_bytes(pages: &mut [Page]) -> &mut [u8] {
+    let length = size_of_val(pages);
+    // SAFETY: `Page` is `repr(C)` around a byte array of exactly its size (asserted above), so
+    // the slice's `length` bytes are initialised, contiguous and free of padding; the borrow
+    // of `pages` lasts as long as the slice. Any byte pattern is a valid `Page`.
+    unsafe { std::slice::from_raw_parts_mut(pages.as_mut_ptr().cast::<u8>(), length) }
 }

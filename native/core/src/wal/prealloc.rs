@@ -11,14 +11,19 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::WalError;
-use super::shared::{Shared, spare_path, temporary_path};
-use super::state::{Segment, Spare};
-use crate::sys::{self, File, FileShrinker, IO_CHUNK_BYTES, OpenMode};
+use super::layout::{spare_path, temporary_path};
+use super::state::{Segment, SharedState, Spare};
+use super::types::{DISK_FULL_RETRY, WalOptions};
+use crate::sys::{self, File, FileShrinker, FileSystem, IO_CHUNK_BYTES, OpenMode};
 
 /// Creates, recycles and deletes segment files in small steps.
 pub struct Preallocator {
+    fs: Arc<dyn FileSystem>,
+    dir: PathBuf,
+    options: WalOptions,
     /// Number of the last spare file. Numbers are not reused while the WAL is open, so a new file
     /// never takes the name of a deleted one.
     last_number: u64,
@@ -43,6 +48,10 @@ const SMALL_SEGMENT_BYTES: u64 = 128 * 1024;
 /// limit.
 const HALVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
+/// The preallocator zeroes new spares and shrinks retired segments in chunks. This is the pause
+/// between two chunks, unless the writer is waiting for a spare.
+const THROTTLE_DELAY: Duration = Duration::from_millis(6);
+
 /// A spare file that is still being filled with zeros. Its name has the number
 /// `Preallocator::last_number`.
 struct PartialSpare {
@@ -56,8 +65,16 @@ struct PartialSpare {
 
 impl Preallocator {
     /// New files are numbered starting at `highest_number + 1`.
-    pub fn new(highest_number: u64) -> Preallocator {
+    pub fn new(
+        fs: Arc<dyn FileSystem>,
+        dir: PathBuf,
+        options: WalOptions,
+        highest_number: u64,
+    ) -> Preallocator {
         Preallocator {
+            fs,
+            dir,
+            options,
             last_number: highest_number,
             shrinker: FileShrinker::new(|file, bytes| file.set_len(bytes)),
             partial: None,
@@ -65,16 +82,51 @@ impl Preallocator {
         }
     }
 
+    /// The main loop of the preallocator thread.
+    pub fn run(&mut self, shared: &SharedState) -> Result<(), WalError> {
+        loop {
+            let made_progress = self.step(shared)?;
+            let mut state = shared.state.lock();
+            if state.failure.is_some() {
+                return Ok(());
+            }
+            if state.writer_ended {
+                drop(state);
+                // Delete a spare that is only partly zeroed.
+                return self.discard_partial();
+            }
+            if made_progress
+                && self.has_incremental_work()
+                && state.retired.is_empty()
+                && !state.writer_needs_spare
+            {
+                shared
+                    .wake_preallocator
+                    .wait_for(&mut state, THROTTLE_DELAY);
+            }
+            if made_progress {
+                continue;
+            }
+            if state.disk_full {
+                shared
+                    .wake_preallocator
+                    .wait_for(&mut state, DISK_FULL_RETRY);
+            } else if state.retired.is_empty() && !state.spares.is_empty() {
+                shared.wake_preallocator.wait(&mut state);
+            }
+        }
+    }
+
     /// Returns true while a file is being zeroed or shrunk chunk by chunk. The preallocator thread
     /// sleeps between chunks to throttle the I/O.
-    pub fn has_incremental_work(&self) -> bool {
+    fn has_incremental_work(&self) -> bool {
         self.partial.is_some() || !self.shrinker.is_empty()
     }
 
     /// Performs the first of these steps that applies: recycle or delete a retired segment; zero
     /// one chunk of a new spare; shrink a deleted file by one chunk. Returns false if there is no
     /// work or no disk space.
-    pub fn step(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    pub fn step(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let (retired, spare_count, is_disk_full) = {
             let mut state = shared.state.lock();
             if state.failure.is_some() {
@@ -108,7 +160,7 @@ impl Preallocator {
     ///
     /// The store has priority for disk space, because the log can only be compacted up to the index
     /// that the store has flushed.
-    fn free_space_for_store(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    fn free_space_for_store(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let (retired, mut large_spares) = {
             let mut state = shared.state.lock();
             let is_large = |spare: &mut Spare| spare.bytes > SMALL_SEGMENT_BYTES;
@@ -123,9 +175,9 @@ impl Preallocator {
             self.recycle(shared, segment, /* needs_spare */ false)?;
         }
         for spare in large_spares.drain(..) {
-            remove_if_exists(shared, &spare.path)?;
+            remove_if_exists(&*self.fs, &spare.path)?;
         }
-        self.discard_partial(shared)?;
+        self.discard_partial()?;
         self.shrinker.keep_newest(0); // closes all deleted files, which frees their space
         if shared.state.lock().spares.is_empty() {
             self.prepare_small(shared)?;
@@ -142,19 +194,18 @@ impl Preallocator {
     /// Otherwise deletes it.
     fn recycle(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         segment: &Arc<Segment>,
         needs_spare: bool,
     ) -> Result<(), WalError> {
         let bytes = segment.bytes.load(Ordering::Relaxed);
-        let min_bytes = shared.state.lock().next_segment_bytes(&shared.options);
-        let has_suitable_size = (min_bytes..=shared.options.segment_bytes).contains(&bytes);
+        let min_bytes = shared.state.lock().next_segment_bytes(&self.options);
+        let has_suitable_size = (min_bytes..=self.options.segment_bytes).contains(&bytes);
         // A file must not be reused while a reader still holds it. No new reader can appear,
         // because the segment is no longer in `State::segments`.
         let has_no_readers = Arc::strong_count(segment) == 1;
         if !(needs_spare && has_suitable_size && has_no_readers) {
-            shared
-                .fs
+            self.fs
                 .remove(&segment.path)
                 .map_err(WalError::io("remove", &segment.path))?;
             if has_no_readers && bytes > IO_CHUNK_BYTES {
@@ -163,17 +214,15 @@ impl Preallocator {
             return Ok(());
         }
         self.last_number += 1;
-        let path = spare_path(&shared.dir, self.last_number);
-        shared
-            .fs
+        let path = spare_path(&self.dir, self.last_number);
+        self.fs
             .rename(&segment.path, &path)
             .map_err(WalError::io("rename", &segment.path))?;
         // Sync the rename before the file is overwritten. Otherwise a crash could leave the new
         // contents under the old segment's name.
-        shared
-            .fs
-            .sync_dir(&shared.dir)
-            .map_err(WalError::sync(&shared.dir))?;
+        self.fs
+            .sync_dir(&self.dir)
+            .map_err(WalError::sync(&self.dir))?;
         let file = segment.file.clone();
         self.add_spare(shared, Spare { path, file, bytes });
         Ok(())
@@ -181,11 +230,11 @@ impl Preallocator {
 
     /// Zeroes one chunk of the next spare, creating the file first if necessary. Returns false if
     /// the disk is full; `disk_full` then stays set until a spare is ready.
-    fn prepare_step(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    fn prepare_step(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let prepared = match self.partial.take() {
             None => {
                 let bytes = self.next_spare_bytes(shared);
-                self.create_partial(shared, bytes)
+                self.create_partial(bytes)
             }
             Some(partial) => partial.zero_next_chunk(),
         };
@@ -198,7 +247,7 @@ impl Preallocator {
         });
         match result {
             Err(error) if error.is_resource_exhausted() => {
-                self.remove_temporary(shared)?;
+                self.remove_temporary()?;
                 let failed_bytes = self.next_spare_bytes(shared);
                 // Try half the size in the next step, unless the size is already at its minimum.
                 self.halvings += 1;
@@ -217,9 +266,9 @@ impl Preallocator {
 
     /// Returns the size of the next spare: the preferred size, halved `halvings` times, but large
     /// enough for the next queued write.
-    fn next_spare_bytes(&self, shared: &Shared) -> u64 {
+    fn next_spare_bytes(&self, shared: &SharedState) -> u64 {
         let state = shared.state.lock();
-        let preferred_bytes = state.next_segment_bytes(&shared.options);
+        let preferred_bytes = state.next_segment_bytes(&self.options);
         // `min_segment_bytes` is just enough for the next write. Double it to leave space for later
         // writes.
         let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
@@ -231,13 +280,13 @@ impl Preallocator {
 
     /// Prepares a small spare in a single call, for a disk that has no space for a normal one.
     /// Returns false if no spare was created.
-    pub fn prepare_small(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    pub fn prepare_small(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let min_bytes = shared.state.lock().min_segment_bytes();
         let bytes = SMALL_SEGMENT_BYTES.max(2 * min_bytes);
-        if bytes >= shared.options.segment_bytes {
+        if bytes >= self.options.segment_bytes {
             return Ok(false);
         }
-        let mut prepared = self.create_partial(shared, bytes);
+        let mut prepared = self.create_partial(bytes);
         while let Ok(partial) = &prepared
             && partial.zeroed_bytes < bytes
         {
@@ -247,25 +296,23 @@ impl Preallocator {
         // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
         shared.state.lock().disk_full = true;
         match result {
-            Err(error) if error.is_resource_exhausted() => {
-                self.remove_temporary(shared).map(|()| false)
-            }
+            Err(error) if error.is_resource_exhausted() => self.remove_temporary().map(|()| false),
             result => result.map(|()| true),
         }
     }
 
     /// Deletes the partial file after its preallocation failed.
-    fn remove_temporary(&self, shared: &Shared) -> Result<(), WalError> {
-        match remove_if_exists(shared, &temporary_path(&shared.dir, self.last_number)) {
+    fn remove_temporary(&self) -> Result<(), WalError> {
+        match remove_if_exists(&*self.fs, &temporary_path(&self.dir, self.last_number)) {
             Err(error) if error.is_resource_exhausted() => Ok(()), // the next `open` deletes it
             removed => removed,
         }
     }
 
-    fn create_partial(&mut self, shared: &Shared, bytes: u64) -> Result<PartialSpare, WalError> {
+    fn create_partial(&mut self, bytes: u64) -> Result<PartialSpare, WalError> {
         self.last_number += 1;
-        let path = temporary_path(&shared.dir, self.last_number);
-        let file = shared
+        let path = temporary_path(&self.dir, self.last_number);
+        let file = self
             .fs
             .open(&path, OpenMode::Create)
             .map_err(WalError::io("create", &path))?;
@@ -281,22 +328,24 @@ impl Preallocator {
     }
 
     /// Durably renames a fully zeroed file to a spare, and hands it to the writer.
-    fn finish_spare(&mut self, shared: &Shared, partial: PartialSpare) -> Result<(), WalError> {
+    fn finish_spare(
+        &mut self,
+        shared: &SharedState,
+        partial: PartialSpare,
+    ) -> Result<(), WalError> {
         let PartialSpare {
             path: temporary,
             file,
             bytes,
             ..
         } = partial;
-        let path = spare_path(&shared.dir, self.last_number);
-        shared
-            .fs
+        let path = spare_path(&self.dir, self.last_number);
+        self.fs
             .rename(&temporary, &path)
             .map_err(WalError::io("rename", &temporary))?;
-        shared
-            .fs
-            .sync_dir(&shared.dir)
-            .map_err(WalError::sync(&shared.dir))?;
+        self.fs
+            .sync_dir(&self.dir)
+            .map_err(WalError::sync(&self.dir))?;
         self.add_spare(shared, Spare { path, file, bytes });
         Ok(())
     }
@@ -304,7 +353,7 @@ impl Preallocator {
     /// Closes the deleted files that are still being shrunk, which frees their space at once, and
     /// returns true so that the caller retries. If there are none, sets `disk_full` and returns
     /// false.
-    fn handle_disk_full(&mut self, shared: &Shared) -> bool {
+    fn handle_disk_full(&mut self, shared: &SharedState) -> bool {
         if !self.shrinker.is_empty() {
             self.shrinker.keep_newest(0);
             return true;
@@ -317,14 +366,14 @@ impl Preallocator {
     }
 
     /// Deletes the spare that is being prepared, if any.
-    pub fn discard_partial(&mut self, shared: &Shared) -> Result<(), WalError> {
+    fn discard_partial(&mut self) -> Result<(), WalError> {
         match self.partial.take() {
-            Some(partial) => remove_if_exists(shared, &partial.path),
+            Some(partial) => remove_if_exists(&*self.fs, &partial.path),
             None => Ok(()),
         }
     }
 
-    fn add_spare(&self, shared: &Shared, spare: Spare) {
+    fn add_spare(&self, shared: &SharedState, spare: Spare) {
         let was_full = {
             let mut state = shared.state.lock();
             state.writer_needs_spare = false;
@@ -338,8 +387,8 @@ impl Preallocator {
     }
 }
 
-fn remove_if_exists(shared: &Shared, path: &Path) -> Result<(), WalError> {
-    match shared.fs.remove(path) {
+fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), WalError> {
+    match fs.remove(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(WalError::io("remove", path)(error))
         }

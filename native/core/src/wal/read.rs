@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use super::WalError;
 use super::group::Location;
-use super::shared::Shared;
-use super::state::Segment;
-use super::types::{Chunk, TailRead};
+use super::state::{Segment, SharedState};
+use super::types::Chunk;
 use crate::{record, sys};
 
 /// Consecutive records of one group that are close enough in a segment to be fetched with one read.
@@ -32,44 +31,9 @@ impl ReadRun {
     }
 }
 
-/// Returns records `from..=to` from the tail without copying them, and the index of the last one
-/// returned. Returns `None` if `from` is not in the tail.
-pub fn tail_chunks(
-    shared: &Shared,
-    group: u32,
-    from: u64,
-    to: u64,
-    bytes_max: usize,
-) -> Option<(Vec<Chunk>, u64)> {
-    shared
-        .state
-        .lock()
-        .groups
-        .get(&group)?
-        .chunks(from, to, bytes_max)
-}
-
-/// Like `tail_chunks`, but copies the records to the end of `out`.
-pub fn read_tail(
-    shared: &Shared,
-    group: u32,
-    (from, to): (u64, u64),
-    bytes_max: usize,
-    out: &mut Vec<u8>,
-) -> TailRead {
-    match tail_chunks(shared, group, from, to, bytes_max) {
-        Some((chunks, last)) => {
-            out.reserve(chunks.iter().map(|chunk| chunk.len()).sum());
-            chunks.iter().for_each(|chunk| out.extend_from_slice(chunk));
-            TailRead::Read { last }
-        }
-        None => TailRead::Missing,
-    }
-}
-
 /// Returns records `from..=to`: the durable ones from disk, and the others from the tail.
 pub fn read(
-    shared: &Shared,
+    shared: &SharedState,
     group: u32,
     (from, to): (u64, u64),
     bytes_max: usize,
@@ -88,7 +52,7 @@ pub fn read(
 /// as soon as it is durable. Each run holds a reference to its segment, so that the file is not
 /// recycled during the read.
 fn locate(
-    shared: &Shared,
+    shared: &SharedState,
     group_id: u32,
     (from, to): (u64, u64),
     bytes_max: usize,

@@ -22,9 +22,8 @@
 use std::sync::Arc;
 
 use super::WalError;
-use super::remove_group;
 use super::state::{QueuedBase, State, Submission};
-use super::submit::{LastEntries, check_checkpoint_size};
+use super::submit::{LastEntries, check_checkpoint_size, reject_if_removing};
 use super::types::{Base, Batch};
 
 /// Validates and queues a base, and returns the sequence number by which the WAL reports it as
@@ -38,7 +37,7 @@ pub fn enqueue(
     conf: Option<(u64, Vec<u8>)>,
     segment_bytes: u64,
 ) -> Result<u64, WalError> {
-    remove_group::reject_if_removing(state, std::iter::once(group_id))?;
+    reject_if_removing(state, std::iter::once(group_id))?;
     let keeps_entries = validate(state, group_id, &base)?;
     let conf = conf
         .filter(|(index, _)| !keeps_entries || latest_conf_index(state, group_id) <= Some(*index));

@@ -28,20 +28,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::WalError;
-use super::layout::{FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError};
+use super::layout::{
+    FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError, segment_path,
+};
 use super::output::SegmentOutput;
 use super::rebuild::Replayer;
 use super::repair_state::RepairState;
 use super::scan::FrameScanner;
-use super::shared::segment_path;
 use super::state::{Segment, SegmentContents, State, TrackedSegment};
-use super::writer::{ActiveSegment, RewriteState, Writer};
+use super::writer::{ActiveSegment, Position};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// The result of a successful recovery.
 pub struct Recovered {
     pub state: State,
-    pub writer: Writer,
+    /// The last segment, if there is one.
+    pub active: Option<ActiveSegment>,
+    pub position: Position,
 }
 
 /// An open segment file with a verified header.
@@ -69,15 +72,10 @@ pub fn recover(
         let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
             replayer.apply_salvaged_bases(repair_state)
         });
-        let writer = Writer {
-            active: None,
+        let position = Position {
             segment: 0,
             sequence: 1,
             previous_checksum: 0,
-            needs_mark: false,
-            is_resource_exhausted: false,
-            rewrite: RewriteState::Inactive,
-            change_count_at_last_rewrite: 0,
         };
         return Ok(Recovered {
             state: State {
@@ -85,7 +83,8 @@ pub fn recover(
                 repair_items,
                 ..State::default()
             },
-            writer,
+            active: None,
+            position,
         });
     };
     let newest = open_segment(fs, dir, last_segment, &replayer)?;
@@ -167,16 +166,10 @@ pub fn recover(
         bytes: newest.bytes as usize,
         recovered: true,
     };
-    // The writer continues after the last recovered frame, with no background work due.
-    let writer = Writer {
-        active: Some(active),
+    let position = Position {
         segment: last_segment,
         sequence,
         previous_checksum,
-        needs_mark: false,
-        is_resource_exhausted: false,
-        rewrite: RewriteState::Inactive,
-        change_count_at_last_rewrite: 0,
     };
     Ok(Recovered {
         state: State {
@@ -187,7 +180,8 @@ pub fn recover(
             repair_items,
             ..State::default()
         },
-        writer,
+        active: Some(active),
+        position,
     })
 }
 

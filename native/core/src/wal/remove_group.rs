@@ -16,9 +16,6 @@
 
 use std::sync::Arc;
 
-use super::WalError;
-use super::repair_state::RepairState;
-use super::shared::Shared;
 use super::state::{State, Submission};
 
 /// Queues the removal and returns its WAL sequence number, by which the caller learns when it is
@@ -50,27 +47,6 @@ pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
     state.last_seq
 }
 
-/// Returns an error if any of `groups` is being removed.
-pub fn reject_if_removing(
-    state: &State,
-    mut groups: impl Iterator<Item = u32>,
-) -> Result<(), WalError> {
-    let is_removing = |group: &u32| {
-        state
-            .groups
-            .get(group)
-            .is_some_and(|group| group.is_removing)
-    };
-    match groups.find(is_removing) {
-        None => Ok(()),
-        Some(group) => Err(WalError::InvalidBatch {
-            group,
-            index: 0,
-            reason: "the group is being removed",
-        }),
-    }
-}
-
 /// Drops the group from memory. Called once the `RemoveGroup` item is durable.
 pub fn drop_from_memory(state: &mut State, group_id: u32) {
     if let Some(group) = state.groups.remove(&group_id) {
@@ -81,29 +57,4 @@ pub fn drop_from_memory(state: &mut State, group_id: u32) {
     for segment in state.segments.values_mut() {
         segment.contents.last_indexes.remove(&group_id);
     }
-}
-
-/// Removes the group from the `RepairState`, the file that lists the groups affected by a
-/// corruption. Blocks until the change is durable.
-pub fn clear_damage(shared: &Shared, group_id: u32) -> Result<(), WalError> {
-    let mut guard = shared.repair_state.lock();
-    let Some(repair_state) = guard.as_ref() else {
-        return Ok(());
-    };
-    if !repair_state
-        .groups
-        .iter()
-        .any(|group_state| group_state.group == group_id)
-    {
-        return Ok(());
-    }
-    let mut groups = repair_state.groups.clone();
-    groups.retain(|group_state| group_state.group != group_id);
-    let repair_state = RepairState {
-        groups,
-        ..repair_state.clone()
-    };
-    repair_state.write(&*shared.fs, &shared.dir)?;
-    *guard = Some(repair_state);
-    Ok(())
 }

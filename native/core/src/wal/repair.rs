@@ -35,12 +35,11 @@ use std::path::{Path, PathBuf};
 
 use super::WalError;
 use super::items::{self, Item};
-use super::layout::{FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::layout::{FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, segment_path};
 use super::recovery::{Recovered, recover};
 use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage, quarantine_path};
 use super::salvage::{Checkpoint, SalvageScan};
 use super::scan::FrameScanner;
-use super::shared::{Shared, segment_path};
 use super::types::{Base, Damage};
 use crate::sys::{self, FileSystem, OpenMode};
 
@@ -349,49 +348,6 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
         }
         group.damage = (!group_state.repaired).then(|| group_state.damage.clone());
     }
-}
-
-/// Durably marks a group as repaired, once it has again received every entry that it may have
-/// acknowledged.
-pub fn set_repaired(shared: &Shared, group: u32) -> Result<(), WalError> {
-    {
-        let mut guard = shared.repair_state.lock();
-        let Some(mut repair_state) = guard.clone() else {
-            return Ok(());
-        };
-        for group_state in repair_state
-            .groups
-            .iter_mut()
-            .filter(|group_state| group_state.group == group)
-        {
-            group_state.repaired = true;
-        }
-        repair_state.write(&*shared.fs, &shared.dir)?;
-        *guard = Some(repair_state);
-    }
-    if let Some(group) = shared.state.lock().groups.get_mut(&group) {
-        group.damage = None;
-    }
-    remove_state_if_repaired(shared)
-}
-
-/// Deletes the repair state once all groups are repaired and a newer segment exists. Until that
-/// segment exists, recovery needs the intact range to know where to stop.
-pub fn remove_state_if_repaired(shared: &Shared) -> Result<(), WalError> {
-    let mut guard = shared.repair_state.lock();
-    let newest = shared.state.lock().segments.keys().next_back().copied();
-    let is_finished = |repair_state: &RepairState| {
-        newest > Some(repair_state.intact.last_segment)
-            && repair_state
-                .groups
-                .iter()
-                .all(|group_state| group_state.repaired)
-    };
-    if guard.as_ref().is_some_and(is_finished) {
-        RepairState::remove(&*shared.fs, &shared.dir)?;
-        *guard = None;
-    }
-    Ok(())
 }
 
 /// Builds a group's repair state from the salvage scans, merged with its `previous` state from

@@ -18,6 +18,7 @@
 //! ```
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::WalError;
 use super::layout::{get_u32, get_u64, put_u32, put_u64};
@@ -295,5 +296,53 @@ impl GroupRepairState {
             repaired: get_u32(header, 96) != 0,
         };
         Some((repair_state, conf_end.next_multiple_of(8)))
+    }
+}
+
+/// The repair state of an open WAL. Each change is durable when its method returns.
+pub struct RepairFile {
+    pub fs: Arc<dyn FileSystem>,
+    pub dir: PathBuf,
+    /// Set after a corruption of the WAL, while some group has not yet recovered its lost entries.
+    pub state: Option<RepairState>,
+}
+
+impl RepairFile {
+    pub fn set_repaired(&mut self, group: u32) -> Result<(), WalError> {
+        self.update(|groups| {
+            let matching = groups.iter_mut().filter(|other| other.group == group);
+            matching.for_each(|group| group.repaired = true);
+        })
+    }
+
+    pub fn remove_group(&mut self, group: u32) -> Result<(), WalError> {
+        let mut groups = self.state.iter().flat_map(|state| &state.groups);
+        if groups.any(|other| other.group == group) {
+            self.update(|groups| groups.retain(|other| other.group != group))?;
+        }
+        Ok(())
+    }
+
+    /// Changes a copy first, so that the state is unchanged if the write fails.
+    fn update(&mut self, change: impl FnOnce(&mut Vec<GroupRepairState>)) -> Result<(), WalError> {
+        if let Some(mut state) = self.state.clone() {
+            change(&mut state.groups);
+            state.write(&*self.fs, &self.dir)?;
+            self.state = Some(state);
+        }
+        Ok(())
+    }
+
+    /// Deletes the file once all groups are repaired and a newer segment exists. Until that
+    /// segment exists, recovery needs the intact range to know where to stop.
+    pub fn remove_if_finished(&mut self, newest_segment: Option<u64>) -> Result<(), WalError> {
+        if let Some(state) = &self.state
+            && newest_segment > Some(state.intact.last_segment)
+            && state.groups.iter().all(|group| group.repaired)
+        {
+            RepairState::remove(&*self.fs, &self.dir)?;
+            self.state = None;
+        }
+        Ok(())
     }
 }

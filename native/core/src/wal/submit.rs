@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WalError;
+use super::items;
 use super::state::{CachedBatch, QueuedRecord, State, Submission};
 use super::types::{Batch, HardState};
-use super::{items, remove_group};
 use crate::record;
 
 /// The (index, term) of the last entry of each group in a batch, assuming that the batch is
@@ -87,7 +87,7 @@ pub fn enqueue(
     } = parsed;
     let group_ids = records.iter().map(|record| record.group);
     let group_ids = group_ids.chain(batch.hard_states.iter().map(|(group, _)| *group));
-    remove_group::reject_if_removing(
+    reject_if_removing(
         state,
         group_ids.chain(batch.confs.iter().map(|(group, ..)| *group)),
     )?;
@@ -293,4 +293,25 @@ pub fn check_checkpoint_size(
         });
     }
     Ok(())
+}
+
+/// Returns an error if any of `groups` is being removed.
+pub fn reject_if_removing(
+    state: &State,
+    mut groups: impl Iterator<Item = u32>,
+) -> Result<(), WalError> {
+    let is_removing = |group: &u32| {
+        state
+            .groups
+            .get(group)
+            .is_some_and(|group| group.is_removing)
+    };
+    match groups.find(is_removing) {
+        None => Ok(()),
+        Some(group) => Err(WalError::InvalidBatch {
+            group,
+            index: 0,
+            reason: "the group is being removed",
+        }),
+    }
 }

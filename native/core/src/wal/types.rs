@@ -166,15 +166,6 @@ pub struct DurableGroup {
     pub last_term: u64,
 }
 
-/// The result of `Wal::read_tail`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TailRead {
-    /// Whole records up to and including index `last` were copied to the caller's buffer.
-    Read { last: u64 },
-    /// The first requested record is not in memory, or does not exist.
-    Missing,
-}
-
 /// Consecutive whole records of one group, in a buffer shared with the WAL. Their checksums are
 /// already verified, so readers may skip that check (`record::records_without_checksum_check`).
 #[derive(Clone)]
@@ -196,6 +187,9 @@ impl fmt::Debug for Chunk {
         write!(f, "Chunk({} bytes)", self.range.len())
     }
 }
+
+/// The retry interval while the disk is full.
+pub const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
 
 /// Upper bounds of the buckets of `WalStatus::sync_buckets`, in microseconds. One more bucket
 /// counts all slower syncs.

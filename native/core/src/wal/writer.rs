@@ -10,10 +10,10 @@
 //! Claim:   an invalid frame is a torn tail if no later frame exists, and is corruption otherwise.
 //! Why:     every write is followed by an fsync, and the next write starts only after that fsync
 //!          succeeds. So any later frame, even a torn one, proves that this frame was durable.
-//! Assumes: a failed fsync is never retried, and nothing is written after it (`Shared::fail`). The
-//!          seal is the only frame without its own fsync, and no frame follows it in its file. A
-//!          write that fails from resource exhaustion is retried at the same offset, which is safe
-//!          because it was never reported as durable.
+//! Assumes: a failed fsync is never retried, and nothing is written after it
+//!          (`SharedState::fail`). The seal is the only frame without its own fsync, and no frame
+//!          follows it in its file. A write that fails from resource exhaustion is retried at the
+//!          same offset, which is safe because it was never reported as durable.
 //! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/corruption.rs (flips every
 //!          bit of a small log).
 
@@ -21,24 +21,33 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use super::busy_poll::BusyPoller;
 use super::frame_builder::{self, Frame, NextFrame};
 use super::layout::{
     self, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES,
-    SegmentHeader, commit_checksum, encode_trailer,
+    SegmentHeader, commit_checksum, encode_trailer, segment_path,
 };
 use super::output::SegmentOutput;
-use super::shared::{Shared, segment_path};
-use super::state::{CompactionPoints, Segment, SegmentContents, Spare, State, TrackedSegment};
-use super::types::PAGE_BYTES;
+use super::state::{
+    CompactionPoints, Segment, SegmentContents, SharedState, ShutdownMode, Spare, State,
+    TrackedSegment,
+};
+use super::types::{DISK_FULL_RETRY, PAGE_BYTES, WalOptions};
 use super::{WalError, rewrite};
 use crate::record;
+use crate::sys::FileSystem;
 
 /// Space in the active segment that is reserved for votes while the disk is full, because a replica
 /// that cannot persist a vote cannot take part in elections. It is capped at an eighth of the
 /// segment. Rewrites leave it free at all times, because a full disk may not have been detected
 /// yet.
 const VOTE_RESERVE_BYTES: usize = 32 * 1024;
+
+/// After this much idle time, the writer appends an empty *mark frame* (`FrameKind::Mark`). It
+/// proves to crash recovery that the previous frame was durable.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The result of one `Writer::step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +79,7 @@ pub struct ActiveSegment {
 /// Controls when the writer rewrites (copies forward) the still needed records of old segments. See
 /// `rewrite.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RewriteState {
+enum RewriteState {
     /// No rewrite is attempted until the next rotation, or until a full disk requires one.
     Inactive,
     /// The next step attempts a rewrite.
@@ -79,27 +88,113 @@ pub enum RewriteState {
     Yielding,
 }
 
-pub struct Writer {
-    pub active: Option<ActiveSegment>,
+/// The end of the chain of frames.
+#[derive(Clone, Copy)]
+pub struct Position {
     /// Number of the newest segment. Zero if there is none yet.
     pub segment: u64,
     /// Sequence number of the next frame.
     pub sequence: u64,
     /// Checksum of the last frame, which the next frame's header repeats.
     pub previous_checksum: u32,
+}
+
+pub struct Writer {
+    fs: Arc<dyn FileSystem>,
+    dir: PathBuf,
+    options: WalOptions,
+    active: Option<ActiveSegment>,
+    position: Position,
     /// True if no later frame proves that the last frame is durable. An empty *mark* frame is then
     /// written when the WAL is idle.
-    pub needs_mark: bool,
+    needs_mark: bool,
     /// True if the last step failed from resource exhaustion, such as a full disk.
-    pub is_resource_exhausted: bool,
-    pub rewrite: RewriteState,
+    is_resource_exhausted: bool,
+    rewrite: RewriteState,
     /// The value of `State::log_change_count` when a full disk last triggered a rewrite. The count
     /// grows whenever entries are compacted or written, and another attempt is pointless until
     /// then.
-    pub change_count_at_last_rewrite: u64,
+    change_count_at_last_rewrite: u64,
 }
 
 impl Writer {
+    /// Continues at `position`, with no background work due.
+    pub fn new(
+        fs: Arc<dyn FileSystem>,
+        dir: PathBuf,
+        options: WalOptions,
+        active: Option<ActiveSegment>,
+        position: Position,
+    ) -> Self {
+        Self {
+            fs,
+            dir,
+            options,
+            active,
+            position,
+            needs_mark: false,
+            is_resource_exhausted: false,
+            rewrite: RewriteState::Inactive,
+            change_count_at_last_rewrite: 0,
+        }
+    }
+
+    /// The writer's main loop. Submitted writes accumulate in the queue during each fsync and share the
+    /// next fsync, so batching needs no timer.
+    pub fn run(&mut self, shared: &SharedState) -> Result<(), WalError> {
+        let mut idle_timeout_elapsed = false;
+        let mut poller = BusyPoller::new(self.options.busy_poll);
+        loop {
+            if shared.write_requested.swap(false, Ordering::Relaxed) {
+                poller.on_work();
+            }
+            let outcome = self.step(shared, idle_timeout_elapsed)?;
+            if outcome == StepOutcome::Idle {
+                // Spin briefly before sleeping, which saves a wake-up if the next write comes soon.
+                poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
+            }
+            let mut state = shared.state.lock();
+            // `Abandon` closes at once. Any other mode first drains the queue.
+            if state.failure.is_some() || state.closing == Some(ShutdownMode::Abandon) {
+                return Ok(());
+            }
+            let draining = state.closing.is_some();
+            // Exit, sleep or continue. Each arm yields whether the writer was idle for `IDLE_TIMEOUT`.
+            idle_timeout_elapsed = match outcome {
+                StepOutcome::Progress => false,
+                StepOutcome::Blocked
+                    if draining && (state.disk_full || state.last_write_failed) =>
+                {
+                    return Ok(());
+                }
+                StepOutcome::Idle if draining && idle_timeout_elapsed => return Ok(()),
+                // Skip the timeout when closing, so that the next step writes the final mark frame.
+                StepOutcome::Idle if draining => true,
+                // The last write failed from resource exhaustion, such as a full disk.
+                StepOutcome::Blocked if state.last_write_failed => {
+                    shared.wake_writer.wait_for(&mut state, DISK_FULL_RETRY);
+                    false
+                }
+                // The active segment is full, and the writer needs a spare.
+                StepOutcome::Blocked => {
+                    if state.spares.is_empty() {
+                        state.writer_needs_spare = true;
+                        shared.wake_preallocator.notify_all();
+                        shared.wake_writer.wait_for(&mut state, IDLE_TIMEOUT);
+                    }
+                    false
+                }
+                // Sleep unless a write or a request to retire segments arrived during the step.
+                StepOutcome::Idle if state.queue.is_empty() && !state.retire_requested => shared
+                    .wake_writer
+                    .wait_for(&mut state, IDLE_TIMEOUT)
+                    .timed_out(),
+                StepOutcome::Idle => false,
+            };
+            state.retire_requested = false;
+        }
+    }
+
     /// Performs one step. In order of priority, it rewrites old records if that is due, writes
     /// queued submissions (submitted batches), retires obsolete segments (see `retire_segments`),
     /// or writes a mark frame if `idle_timeout_elapsed` is set.
@@ -108,7 +203,7 @@ impl Writer {
     /// `Blocked`, and the next step retries.
     pub fn step(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         idle_timeout_elapsed: bool,
     ) -> Result<StepOutcome, WalError> {
         let result = self.try_step(shared, idle_timeout_elapsed);
@@ -126,7 +221,7 @@ impl Writer {
 
     fn try_step(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         idle_timeout_elapsed: bool,
     ) -> Result<StepOutcome, WalError> {
         let (next_frame, checkpoint_reserve, is_free_to_rewrite) = {
@@ -148,7 +243,7 @@ impl Writer {
                 &state,
                 available_bytes,
                 reserved_bytes,
-                shared.options.frame_bytes_max,
+                self.options.frame_bytes_max,
             );
             let is_free_to_rewrite = self.is_free_to_rewrite(&state, &frame);
             (frame, checkpoint_reserve, is_free_to_rewrite)
@@ -167,7 +262,7 @@ impl Writer {
         }
         match next_frame {
             NextFrame::Frame(frame) => self.write_batch(shared, *frame),
-            NextFrame::DoesNotFit => match shared.take_spare() {
+            NextFrame::DoesNotFit => match shared.take_spare(self.options.segment_bytes) {
                 Some(spare) => self.rotate(shared, spare),
                 None if self.retire_segments(shared)? => Ok(StepOutcome::Progress),
                 None => Ok(StepOutcome::Blocked),
@@ -195,7 +290,9 @@ impl Writer {
         if !state.disk_full {
             return matches!(next_frame, NextFrame::Idle);
         }
-        if matches!(next_frame, NextFrame::Frame(_)) || state.can_retire_segment(self.segment) {
+        if matches!(next_frame, NextFrame::Frame(_))
+            || state.can_retire_segment(self.position.segment)
+        {
             return false;
         }
         let previous_count = std::mem::replace(
@@ -237,7 +334,7 @@ impl Writer {
         }
     }
 
-    fn write_batch(&mut self, shared: &Shared, frame: Frame) -> Result<StepOutcome, WalError> {
+    fn write_batch(&mut self, shared: &SharedState, frame: Frame) -> Result<StepOutcome, WalError> {
         let start = self
             .active
             .as_ref()
@@ -260,8 +357,13 @@ impl Writer {
             let mut state = shared.state.lock();
             // Remove the now durable submissions from the queue, and record where they are stored.
             // Then shrink the record cache to its limit, `tail_bytes`.
-            frame_builder::publish(&mut state, frame, self.segment, records_offset as u32);
-            state.evict(shared.options.tail_bytes)
+            frame_builder::publish(
+                &mut state,
+                frame,
+                self.position.segment,
+                records_offset as u32,
+            );
+            state.evict(self.options.tail_bytes)
         };
         (shared.notify)();
         // Freeing large buffers is slow, so it happens last and outside the lock.
@@ -273,16 +375,16 @@ impl Writer {
     /// if there are none, or if rewriting is not worthwhile.
     fn rewrite_batch(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         checkpoint_reserve: usize,
     ) -> Result<bool, WalError> {
         let available_bytes = self
             .remaining_bytes()
             .saturating_sub(checkpoint_reserve + self.vote_reserve_bytes());
-        let bytes_max = shared.options.frame_bytes_max;
+        let bytes_max = self.options.frame_bytes_max;
         let batch = rewrite::plan(
             &shared.state.lock(),
-            self.segment,
+            self.position.segment,
             available_bytes,
             bytes_max,
         );
@@ -305,7 +407,7 @@ impl Writer {
         rewrite::publish(
             &mut shared.state.lock(),
             batch,
-            self.segment,
+            self.position.segment,
             records_offset as u32,
         );
         Ok(true)
@@ -313,15 +415,15 @@ impl Writer {
 
     /// Writes one frame into the active segment and syncs it. `index_range` is the (group, first
     /// index, last index) of the records, if they all belong to one group.
-    pub fn write_frame(
+    fn write_frame(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         kind: FrameKind,
         items: &[u8],
         records: &[&[u8]],
         index_range: Option<(u32, u64, u64)>,
     ) -> Result<(), WalError> {
-        let header = self.encode_header(shared, kind, (items, records), index_range);
+        let header = self.encode_header(kind, (items, records), index_range);
         let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
@@ -343,15 +445,14 @@ impl Writer {
         let synced = shared.measure_sync(|| active.output.sync());
         synced.map_err(WalError::sync(path))?;
         active.offset = end;
-        self.sequence += 1;
-        self.previous_checksum = checksum;
+        self.position.sequence += 1;
+        self.position.previous_checksum = checksum;
         self.needs_mark = true;
         Ok(())
     }
 
     fn encode_header(
         &self,
-        shared: &Shared,
         kind: FrameKind,
         (items, records): (&[u8], &[&[u8]]),
         index_range: Option<(u32, u64, u64)>,
@@ -359,16 +460,16 @@ impl Writer {
         let (group, first_index, last_index) = index_range.unwrap_or_default();
         let records: usize = records.iter().map(|slice| slice.len()).sum();
         let header = FrameHeader {
-            salt: shared.options.salt,
-            segment: self.segment,
-            sequence: self.sequence,
-            synced_sequence: self.sequence - 1,
+            salt: self.options.salt,
+            segment: self.position.segment,
+            sequence: self.position.sequence,
+            synced_sequence: self.position.sequence - 1,
             first_index,
             last_index,
             group,
             body_bytes: (items.len() + records) as u32,
             items_bytes: items.len() as u32,
-            previous_checksum: self.previous_checksum,
+            previous_checksum: self.position.previous_checksum,
             kind,
         };
         header.encode()
@@ -376,15 +477,15 @@ impl Writer {
 
     /// Writes a checkpoint that makes old segments obsolete, and queues those for recycling or
     /// deletion. Returns false if there are none, or if the checkpoint does not fit.
-    fn retire_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
+    fn retire_segments(&mut self, shared: &SharedState) -> Result<bool, WalError> {
         let (oldest_segment, compaction_points, items) = {
             let state = shared.state.lock();
-            if !state.can_retire_segment(self.segment)
+            if !state.can_retire_segment(self.position.segment)
                 || self.remaining_bytes() < state.checkpoint_bytes()
             {
                 return Ok(false);
             }
-            let oldest_segment = state.oldest_needed(self.segment);
+            let oldest_segment = state.oldest_needed(self.position.segment);
             // For each group, how far its log is compacted once the older segments are gone.
             let compaction_points = state.compaction_points(oldest_segment);
             let items = state.encode_checkpoint(oldest_segment, &compaction_points);
@@ -414,8 +515,8 @@ impl Writer {
     ///          changes nothing, because the new file does not have a segment's name yet and
     ///          recovery ignores it.
     /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/disk_full.rs.
-    pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<StepOutcome, WalError> {
-        let number = self.segment + 1;
+    pub fn rotate(&mut self, shared: &SharedState, spare: Spare) -> Result<StepOutcome, WalError> {
+        let number = self.position.segment + 1;
         assert!(
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
@@ -430,22 +531,14 @@ impl Writer {
             let checkpoint_items = state.encode_checkpoint(oldest_segment, &compaction_points);
             (oldest_segment, compaction_points, checkpoint_items)
         };
-        let saved_position = (
-            self.segment,
-            self.sequence,
-            self.previous_checksum,
-            self.needs_mark,
-        );
+        let old_position = self.position;
+        let needed_mark = self.needs_mark;
         let old_segment = self.active.take();
         let path = match self.create_segment(shared, &spare, number, &checkpoint_items) {
             Ok(path) => path,
             Err(error) => {
-                (
-                    self.segment,
-                    self.sequence,
-                    self.previous_checksum,
-                    self.needs_mark,
-                ) = saved_position;
+                self.position = old_position;
+                self.needs_mark = needed_mark;
                 self.active = old_segment;
                 shared.state.lock().spares.push(spare);
                 return Err(error);
@@ -461,8 +554,7 @@ impl Writer {
         // file was renamed.
         self.needs_mark = false;
         if let Some(old_segment) = old_segment {
-            let (segment, sequence, previous_checksum, _) = saved_position;
-            match seal(old_segment, (segment, sequence, previous_checksum)) {
+            match seal(old_segment, old_position) {
                 // optional: a seal only helps to detect a lost segment
                 Err(error) if error.is_resource_exhausted() => {}
                 result => result?,
@@ -478,7 +570,7 @@ impl Writer {
     /// `number`.
     fn create_segment(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         spare: &Spare,
         number: u64,
         checkpoint_items: &[u8],
@@ -487,17 +579,17 @@ impl Writer {
         // never taken for frames.
         let segment_header = SegmentHeader {
             segment: number,
-            salt: shared.options.salt,
+            salt: self.options.salt,
             segment_bytes: spare.bytes,
-            first_sequence: self.sequence,
-            previous_checksum: self.previous_checksum,
+            first_sequence: self.position.sequence,
+            previous_checksum: self.position.previous_checksum,
         };
         let header = segment_header.encode();
-        let path = segment_path(&shared.dir, number);
-        let mut output = SegmentOutput::open(shared, spare)?;
+        let path = segment_path(&self.dir, number);
+        let mut output = SegmentOutput::open(&*self.fs, spare, self.options.direct_io)?;
         let result = output.write(0, vec![IoSlice::new(&header)]);
         result.map_err(WalError::io("write", &spare.path))?;
-        self.segment = number;
+        self.position.segment = number;
         self.active = Some(ActiveSegment {
             segment: Arc::new(Segment {
                 number,
@@ -506,21 +598,19 @@ impl Writer {
                 bytes: AtomicU64::new(spare.bytes),
             }),
             output,
-            salt: shared.options.salt,
+            salt: self.options.salt,
             offset: SEGMENT_HEADER_BYTES,
             bytes: spare.bytes as usize,
             recovered: false,
         });
         // A checkpoint has no records, and so no index range.
         self.write_frame(shared, FrameKind::Checkpoint, checkpoint_items, &[], None)?;
-        shared
-            .fs
+        self.fs
             .rename(&spare.path, &path)
             .map_err(WalError::io("rename", &spare.path))?;
-        shared
-            .fs
-            .sync_dir(&shared.dir)
-            .map_err(WalError::sync(&shared.dir))?;
+        self.fs
+            .sync_dir(&self.dir)
+            .map_err(WalError::sync(&self.dir))?;
         Ok(path)
     }
 
@@ -528,13 +618,13 @@ impl Writer {
     /// recycling or deletion.
     fn publish_segment(
         &mut self,
-        shared: &Shared,
+        shared: &SharedState,
         path: PathBuf,
         spare: &Spare,
         (oldest_segment, compaction_points): (u64, &CompactionPoints),
     ) {
         let segment = Arc::new(Segment {
-            number: self.segment,
+            number: self.position.segment,
             path,
             file: spare.file.clone(),
             bytes: AtomicU64::new(spare.bytes),
@@ -546,7 +636,7 @@ impl Writer {
         {
             let mut state = shared.state.lock();
             state.segments.insert(
-                self.segment,
+                self.position.segment,
                 TrackedSegment {
                     segment,
                     contents: SegmentContents::default(),
@@ -564,23 +654,20 @@ impl Writer {
 
 /// Appends a seal frame to the previous segment, so that recovery can detect the loss of its
 /// successor. A segment that was written before the last restart (`recovered`) is also truncated
-/// after the seal. The tuple is the writer's position at the end of that segment.
-fn seal(
-    mut old_segment: ActiveSegment,
-    (segment, sequence, previous_checksum): (u64, u64, u32),
-) -> Result<(), WalError> {
+/// after the seal. `position` is the end of that segment.
+fn seal(mut old_segment: ActiveSegment, position: Position) -> Result<(), WalError> {
     // A seal has no body, so the fields that describe one are zero.
     let header = FrameHeader {
         salt: old_segment.salt,
-        segment,
-        sequence,
-        synced_sequence: sequence - 1,
+        segment: position.segment,
+        sequence: position.sequence,
+        synced_sequence: position.sequence - 1,
         first_index: 0,
         last_index: 0,
         group: 0,
         body_bytes: 0,
         items_bytes: 0,
-        previous_checksum,
+        previous_checksum: position.previous_checksum,
         kind: FrameKind::Seal,
     };
     let header = header.encode();

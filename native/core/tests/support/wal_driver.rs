@@ -194,7 +194,7 @@ impl WalDriver {
     }
 
     fn disallow_states_before_acknowledged(&mut self) {
-        self.acknowledged_votes_seq = self.wal().durable_votes_seq();
+        self.acknowledged_votes_seq = self.wal().progress().durable_votes_seq;
         let outdated_count = self.count_states_before(self.wal().durable_seq());
         self.allowed_states.drain(..outdated_count);
     }

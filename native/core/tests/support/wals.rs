@@ -213,7 +213,7 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
 
     /// Like `is_durable`, for only the term and vote, which the WAL writes ahead of queued entries.
     pub fn is_vote_durable(&self, seq: u64) -> bool {
-        self.durable_votes_seq() >= seq
+        self.progress().durable_votes_seq >= seq
     }
 
     pub fn has_write_waiting_for_space(&self) -> bool {

@@ -37,9 +37,8 @@ fn writes_wait_until_space_returns() {
     // The waiting entries are readable too, from the *tail*, the WAL's cache of recent entries.
     wal.assert_contains(entries(GROUP_1, 1..=200));
     let (from, to) = (200, 200);
-    let mut output = Vec::new();
-    let cache_read = wal.read_tail(GROUP_1, from, to, NO_BYTE_LIMIT, &mut output);
-    assert_eq!(cache_read, TailRead::Read { last: 200 });
+    let (_, last_index) = wal.tail_chunks(GROUP_1, from, to, NO_BYTE_LIMIT).unwrap();
+    assert_eq!(last_index, 200);
 
     wal.disk.set_capacity(None);
     wal.run_until_durable(last_seq);

@@ -148,12 +148,12 @@ fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
 
     write_one_frame(&wal);
     assert_eq!(wal.durable_seq(), first_vote_seq);
-    assert_eq!(wal.durable_votes_seq(), first_vote_seq);
+    assert_eq!(wal.progress().durable_votes_seq, first_vote_seq);
 
     // The second frame holds the second vote, but only some of the entries.
     write_one_frame(&wal);
     assert_eq!(wal.durable_seq(), first_vote_seq);
-    assert_eq!(wal.durable_votes_seq(), second_vote_seq);
+    assert_eq!(wal.progress().durable_votes_seq, second_vote_seq);
     wal.open_copy_after_power_loss()
         .assert_recovered_hard_state(second_vote);
 }
