@@ -886,7 +886,7 @@ impl Engine {
         let options = options.into_core()?;
         Ok(Blocking::spawn(move || {
             let survivor = CoreEngine::find(token).ok_or_else(EngineError::closed)?;
-            let old_data_dir = survivor.recover_data_dir(&snapshots, conf, options)?;
+            let old_data_dir = engine::recover_data_dir(&survivor, &snapshots, conf, options)?;
             Ok(old_data_dir.display().to_string())
         }))
     }

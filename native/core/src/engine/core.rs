@@ -1,6 +1,6 @@
 //! Builds the components of an open engine, and gives each one the others that it uses. Also starts
 //! their threads, and closes them in order. `Core` is never passed to a component: only
-//! `handle.rs`, which dispatches the calls from JavaScript, sees it.
+//! the engine's entry points see it.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

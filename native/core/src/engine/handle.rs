@@ -2,7 +2,6 @@
 //! is one JavaScript thread's access to it. The *store* is the key-value state machine on RocksDB.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -22,7 +21,6 @@ use super::os_error::write_error;
 use super::reads::{ReadOutcome, ReadRequest};
 use super::snapshots::catalog::SnapshotInfo;
 use super::snapshots::manager::SnapshotRequest;
-use super::unsafe_recovery::Survivor;
 use crate::record;
 use crate::snapshot::{PART_BYTES_MAX, SnapshotId};
 use crate::store::{CachedRead, SplitChild, Store, StoreError, StoreStatus};
@@ -84,7 +82,7 @@ impl Engine {
     /// Runs `work` on the open engine. A panic in it fails the engine.
     ///
     /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED if `work` panics
-    fn with_core<R>(
+    pub(super) fn with_core<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
     ) -> Result<R, EngineError> {
@@ -132,31 +130,6 @@ impl Engine {
     pub fn memory_disk(&self) -> Result<String, EngineError> {
         let name = self.with_core(|core| Ok(core.options.memory_disk.clone()))?;
         name.ok_or_else(|| EngineError::bad_request("fault injection requires an in-memory disk"))
-    }
-
-    /// Builds the data directory of a new cluster from this node's data. See `Survivor::recover`.
-    pub fn recover_data_dir(
-        &self,
-        snapshots: &[SnapshotId],
-        conf: Vec<u8>,
-        options: Options,
-    ) -> Result<PathBuf, EngineError> {
-        self.with_core(|core| {
-            if core.options.memory_disk.is_some() {
-                return Err(EngineError::bad_request(
-                    "an in-memory disk cannot be recovered",
-                ));
-            }
-            let survivor = Survivor {
-                dir: &core.dir,
-                identity: *core.identity.lock(),
-                store: &core.store,
-                wal: &core.wal,
-                groups: &core.groups,
-                snapshots: &core.snapshots,
-            };
-            survivor.recover(snapshots, conf, options)
-        })
     }
 }
 

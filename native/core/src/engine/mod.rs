@@ -76,3 +76,4 @@ pub use self::reads::{ReadOutcome, ReadRequest};
 pub use self::restore::restore_data_dir;
 pub use self::snapshots::catalog::SnapshotInfo;
 pub use self::snapshots::manager::SnapshotRequest;
+pub use self::unsafe_recovery::recover_data_dir;

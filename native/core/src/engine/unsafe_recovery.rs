@@ -22,6 +22,7 @@ use super::data_dir::DataDir;
 use super::dir_swap;
 use super::error::EngineError;
 use super::groups::{Groups, META_GROUP};
+use super::handle::Engine;
 use super::identity::{Identity, xor_with_origin_id};
 use super::options::Options;
 use super::replay::replay;
@@ -35,6 +36,40 @@ use crate::wal::Wal;
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
+/// Builds the data directory of a new cluster from all data of `engine`, with the Raft
+/// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
+/// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
+/// the old data will be kept. Blocks.
+///
+/// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
+/// `node_id` and `bootstrap_id` of `options` are ignored.
+///
+/// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
+///   is changed then
+pub fn recover_data_dir(
+    engine: &Engine,
+    snapshots: &[SnapshotId],
+    conf: Vec<u8>,
+    options: Options,
+) -> Result<PathBuf, EngineError> {
+    engine.with_core(|core| {
+        if core.options.memory_disk.is_some() {
+            return Err(EngineError::bad_request(
+                "an in-memory disk cannot be recovered",
+            ));
+        }
+        let survivor = Survivor {
+            dir: &core.dir,
+            identity: *core.identity.lock(),
+            store: &core.store,
+            wal: &core.wal,
+            groups: &core.groups,
+            snapshots: &core.snapshots,
+        };
+        survivor.recover(snapshots, conf, options)
+    })
+}
+
 /// The survivor's data for one shard.
 struct SurvivingShard {
     group: u32,
@@ -44,27 +79,17 @@ struct SurvivingShard {
 }
 
 /// The open data directory of the surviving node.
-pub(super) struct Survivor<'a> {
-    pub dir: &'a DataDir,
-    pub identity: Identity,
-    pub store: &'a Store,
-    pub wal: &'a Wal,
-    pub groups: &'a Groups,
-    pub snapshots: &'a SnapshotManager,
+struct Survivor<'a> {
+    dir: &'a DataDir,
+    identity: Identity,
+    store: &'a Store,
+    wal: &'a Wal,
+    groups: &'a Groups,
+    snapshots: &'a SnapshotManager,
 }
 
 impl Survivor<'_> {
-    /// Builds the data directory of a new cluster from all data of the survivor, with the Raft
-    /// configuration `conf`. All shards are merged into the meta group, the only Raft group of a new
-    /// cluster. The new directory replaces the survivor's at the next start. Returns the path at which
-    /// the old data will be kept. Blocks.
-    ///
-    /// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
-    /// `node_id` and `bootstrap_id` of `options` are ignored.
-    ///
-    /// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
-    ///   is changed then
-    pub fn recover(
+    fn recover(
         &self,
         snapshots: &[SnapshotId],
         conf: Vec<u8>,

@@ -6,7 +6,7 @@
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
-use eraft_core::engine::{EngineError, SnapshotInfo, restore_data_dir};
+use eraft_core::engine::{EngineError, SnapshotInfo, recover_data_dir, restore_data_dir};
 use eraft_core::snapshot::{Header, SnapshotId, snapshot_name, verify};
 use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
@@ -80,8 +80,12 @@ impl TestEngine {
         // With the old seed, the new directory would repeat the old one's random ids.
         let different_seed = 9;
         let options = self.dir.with_random_seed(different_seed).options;
-        self.engine()
-            .recover_data_dir(received_snapshots, NEW_RAFT_CONF.to_vec(), options)
+        recover_data_dir(
+            self.engine(),
+            received_snapshots,
+            NEW_RAFT_CONF.to_vec(),
+            options,
+        )
     }
 }
 
