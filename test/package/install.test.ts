@@ -122,6 +122,8 @@ describe('the installed release packages', () => {
   });
 
   test('include the OpenTelemetry instrumentation and the deployment files', async () => {
+    // The API is an optional peer dependency, which the application installs.
+    await symlink(join(ROOT, 'node_modules/@opentelemetry'), join(projectDir, 'node_modules/@opentelemetry'));
     await writeFile(
       join(projectDir, 'spans.mjs'),
       `(await import('eraft/opentelemetry')).instrument();\n${ESM_PROGRAM}`,
