@@ -2,15 +2,23 @@
 // turn (one iteration of the event loop), and limits the memory of requests in flight.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { encodeHello } from '../../ts/proto/connection-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 import type { BackendSocket } from '../../ts/server/backends/backend.js';
+import { RequestMemory, ResponseMemory } from '../../ts/server/flow-control.js';
 import { DEFAULT_SERVER_LIMITS, Server } from '../../ts/server/server.js';
 import { ConnectionHub } from '../../ts/server/websocket/connection-hub.js';
 import { FakeNode, HELLO, writeFrame } from './fake-node.js';
+
+function newHub(requestMemory: RequestMemory): ConnectionHub {
+  const clock = systemClock({ keepAlive: false });
+  const responseMemory = new ResponseMemory(MiB, clock);
+  return new ConnectionHub(DEFAULT_SERVER_LIMITS, requestMemory, responseMemory, clock, queueMicrotask, SILENT_LOGGER);
+}
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
   const socketWrites: number[][] = [];
@@ -23,9 +31,9 @@ test('responses of the same turn share one socket write, and those of the next t
     close: () => undefined,
     terminate: () => undefined,
   };
-  const hub = new ConnectionHub(DEFAULT_SERVER_LIMITS, SILENT_LOGGER);
+  const hub = newHub(new RequestMemory(MiB));
   const node = new FakeNode();
-  hub.attach(node);
+  hub.attach(node, node.access);
   const connection = hub.open(socket);
   connection.onFrame(encodeHello(HELLO), /* isBinary */ true);
   // Send write requests with the ids 1 to 4. They wait in `node.pending` until the test responds.
@@ -41,9 +49,10 @@ test('responses of the same turn share one socket write, and those of the next t
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
-  const hub = new ConnectionHub({ ...DEFAULT_SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT_LOGGER);
+  const requestMemory = new RequestMemory(100 * KiB);
+  const hub = newHub(requestMemory);
   const node = new FakeNode();
-  hub.attach(node);
+  hub.attach(node, node.access);
   const connect = () => {
     const noop = (): undefined => undefined;
     const socket = { remote: '', bufferedBytes: 0, send: () => true, pause: noop, resume: noop };
@@ -57,7 +66,7 @@ test('when some clients flood the server, a request from another client is still
   lightClient.onFrame(writeFrame(1, KiB), true);
   assert.equal(node.pending.at(-1)?.requester, lightClient);
   for (const connection of [...heavyClients, lightClient]) connection.onClose(1000);
-  assert.equal(hub.requestMemory.usedBytes, 0);
+  assert.equal(requestMemory.usedBytes, 0);
 });
 
 test('invalid or contradictory limits are rejected with an error that names the limit', async () => {

@@ -13,7 +13,7 @@ import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { ITEM_OVERHEAD_BYTES } from '../../ts/server/request-memory.js';
+import { ITEM_OVERHEAD_BYTES } from '../../ts/server/flow-control.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';

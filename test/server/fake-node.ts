@@ -6,15 +6,12 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/auth/access-control.js';
 import { AuditLog } from '../../ts/kv/auth/audit.js';
+import type { Requester } from '../../ts/kv/requester.js';
+import type { MetricsSnapshot } from '../../ts/kv/status/metrics.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, type FrameHeader, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import type {
-  LeaderInfo,
-  MetricsSnapshot,
-  Requester,
-  ServedNode,
-  ServedService,
-} from '../../ts/server/node-interface.js';
+import { INITIAL_SHARD_MAP } from '../../ts/proto/shard-map.js';
+import type { LeaderInfo, ServedNode, ServedService } from '../../ts/server/node-interface.js';
 
 export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
@@ -92,6 +89,7 @@ export class FakeNode implements ServedNode, ServedService {
     // Nothing to resume: requests stay pending until the test responds to them.
   }
 
+  readonly shardMap = INITIAL_SHARD_MAP;
   readonly shardCount = 1;
   readonly isStopped = false;
 

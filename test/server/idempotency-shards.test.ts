@@ -8,7 +8,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeError } from '../../ts/proto/connection-frames.js';
-import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
+import { decodeShardMap, encodeShardsRequest, INITIAL_SHARD_MAP } from '../../ts/proto/shard-map.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 
@@ -16,7 +17,12 @@ function setUp(): { cluster: FakeCluster; writer: IdempotentWriter } {
   const cluster = new FakeCluster();
   return {
     cluster,
-    writer: new IdempotentWriter({ handle: (frame, requester) => requester.reply(cluster.handle(frame)) }),
+    writer: new IdempotentWriter({
+      get shardMap() {
+        return decodeShardMap(frameBody(cluster.handle(encodeShardsRequest(1, 1_000))));
+      },
+      handle: (frame, requester) => requester.reply(cluster.handle(frame)),
+    }),
   };
 }
 
@@ -58,6 +64,7 @@ test('a session without a key works before and after the first split', async () 
 test('a session whose group no longer exists, as after a restore, is reported as expired', async () => {
   const cluster = new FakeCluster();
   const writer = new IdempotentWriter({
+    shardMap: INITIAL_SHARD_MAP,
     handle: (frame, requester) => {
       const { kind, group, request } = readFrameHeader(frame);
       const isUnknownGroup = kind === FRAME.write && group === 77;

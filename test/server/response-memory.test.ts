@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../ts/base/limits.js';
-import { ResponseMemory } from '../../ts/server/response-memory.js';
+import { ResponseMemory } from '../../ts/server/flow-control.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 
 const failOnDisconnect = (): void => assert.fail('no client should be disconnected immediately');

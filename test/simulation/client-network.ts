@@ -10,9 +10,9 @@ import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-ba
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../../ts/server/backends/backend.js';
-import { FrameInbox, INBOX_FULL } from '../../ts/server/backends/inbox.js';
+import type { RequestMemory } from '../../ts/server/flow-control.js';
+import { FrameInbox, INBOX_FULL } from '../../ts/server/flow-control.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
-import type { RequestMemory } from '../../ts/server/request-memory.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { type ConnectionOptions, SimulatedConnection } from './connection.js';

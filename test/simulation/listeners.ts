@@ -10,9 +10,9 @@ import type { KvNode } from '../../ts/kv/kv-node.js';
 import type { Requester } from '../../ts/kv/requester.js';
 import type { KvService } from '../../ts/kv/service.js';
 import type { BackendHandlers, HttpBackend } from '../../ts/server/backends/backend.js';
-import type { ServerEnvironment } from '../../ts/server/environment.js';
+import type { RequestMemory } from '../../ts/server/flow-control.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
-import type { RequestMemory } from '../../ts/server/request-memory.js';
+import type { ServerEnvironment } from '../../ts/server/server.js';
 import { Server } from '../../ts/server/server.js';
 import { ClientConnection } from '../../ts/server/websocket/connection.js';
 import type { InvariantChecker } from './invariant-checker.js';
@@ -87,7 +87,6 @@ export class SimulatedListeners {
     const { clock, unixMs, random } = this.#deps;
     return {
       clock,
-      keepAliveClock: clock,
       unixMs,
       random,
       defer: (run) => {

@@ -16,7 +16,7 @@ import type {
   HttpBackend,
 } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
-import { RequestMemory } from '../../ts/server/request-memory.js';
+import { RequestMemory } from '../../ts/server/flow-control.js';
 
 /**
  * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.

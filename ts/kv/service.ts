@@ -34,7 +34,7 @@ import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
-import { encodeShardMap } from '../proto/shard-map.js';
+import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import type { TlsContext } from '../tls/tls.js';
@@ -338,6 +338,11 @@ export class KvService implements MultiRaftService {
   /** The reason why this node cannot serve its users, for the readiness probe. Undefined if it can. */
   get notReadyReason(): string | undefined {
     return this.#readiness.check();
+  }
+
+  /** This node's copy, which may lack the latest splits. */
+  get shardMap(): ShardMap {
+    return this.#cluster.shardMap.map;
   }
 
   get shardCount(): number {

@@ -2,11 +2,11 @@
 // They are structural, so that tests can substitute a fake node. Here, "the leader" is the leader of the meta group,
 // the Raft group that stores the cluster's metadata.
 import type { Bytes } from '../base/bytes.js';
-import type { EraftError } from '../base/errors.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
+import type { ShardMap } from '../proto/shard-map.js';
 
 export interface LeaderInfo {
   /** The leader's node id, or zero if no leader is known. */
@@ -28,36 +28,43 @@ export interface ServedSnapshots {
   compact(): Promise<ServedSnapshot>;
 }
 
-/** The part of KvService, the node's request handler, that the server uses. */
-export interface ServedService {
-  /** Authenticates clients. */
-  readonly access: AccessControl;
-  readonly clusterId: string;
+export interface FrameHandler {
+  /** True once the node has closed or failed. */
+  readonly isStopped?: boolean;
+  /** Serves one request frame of the binary protocol, and passes the response to `requester`. */
+  handle(frame: Uint8Array, requester: Requester): void;
+}
+
+/** A read-only view of the node and its cluster. */
+export interface NodeView {
   readonly nodeId: number;
   readonly leader: LeaderInfo;
-  /** True once the node has closed or failed. */
-  readonly isStopped: boolean;
   /** The reason why the node cannot serve its users. Undefined if it can. */
   readonly notReadyReason: string | undefined;
+  readonly shardMap: ShardMap;
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
-  /** Serves one request frame of the binary protocol, and passes the response to `requester`. */
-  handle(frame: Uint8Array, requester: Requester): void;
-  /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
-  resumeReads(): void;
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
-  /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
-  setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */
   nodeStatuses(): Promise<readonly NodeStatus[]>;
+}
+
+/** The part of KvService, the node's request handler, that the server uses. */
+export interface ServedService extends FrameHandler, NodeView {
+  /** Authenticates clients. */
+  readonly access: AccessControl;
+  /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
+  resumeReads(): void;
+  /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
+  setExtraStatusFields(fields: () => object): void;
   readonly snapshots: ServedSnapshots;
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
@@ -73,5 +80,3 @@ export interface ServedNode {
   readonly service: ServedService;
   metrics(): MetricsSnapshot;
 }
-
-export type { ClusterStatus, EraftError, MetricsSnapshot, NodeStatus, Requester };

@@ -7,6 +7,9 @@
 // This directory may import ts/kv, ts/doctor, ts/client and lower layers. An "HTTP backend" wraps the library that
 // serves HTTP and WebSocket, uWebSockets.js or node:http with ws. No other code here imports those libraries. After
 // this file, read websocket/connection.ts (one WebSocket client), http/api.ts (routes) and backends/backend.ts.
+
+import { createServer, type ServerOpts, type Server as TcpServer } from 'node:net';
+import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
@@ -18,17 +21,15 @@ import { SOCKET_PATH } from '../client/transport/endpoints.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/backend.js';
-import { listenError } from './backends/errors.js';
-import type { BackendChoice } from './backends/open-backend.js';
-import { type ServerEnvironment, SYSTEM_ENVIRONMENT } from './environment.js';
-import { HttpApi } from './http/api.js';
+import { listenError } from './backends/listen-error.js';
+import { type BackendChoice, openBackend } from './backends/open-backend.js';
+import { RequestMemory, ResponseMemory } from './flow-control.js';
+import { createHandlers, HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
-import { keyValueWriter } from './http/writes.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from './limits.js';
-import { Metrics } from './metrics.js';
+import { renderMetrics } from './metrics.js';
 import type { ServedNode } from './node-interface.js';
 import type { RedisAddresses, RedisServer } from './redis/server.js';
-import type { RequestMemory } from './request-memory.js';
 import { TrendRecorder } from './trend-recorder.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
 
@@ -36,13 +37,24 @@ export type { BackendChoice } from './backends/open-backend.js';
 export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 export type { ServedNode } from './node-interface.js';
 
-import { writerSelector } from './http/request-context.js';
-
 /**
  * How long a shutdown waits for clients to move to the new leader. Clients normally need less time than this (see
  * ts/client/transport/network-transport.ts).
  */
 const CLIENT_MIGRATION_MS = 300;
+
+/** Replacements for the server's clocks, randomness and sockets, with which the simulator runs it in virtual time. */
+export interface ServerEnvironment {
+  readonly clock: Clock;
+  /** The wall clock, in milliseconds since 1970. */
+  readonly unixMs: () => number;
+  /** Also generates secrets, which otherwise come from the operating system's secure generator. */
+  readonly random: Random;
+  /** Runs `callback` before control returns to the event loop. */
+  readonly defer: (callback: () => void) => void;
+  readonly openBackend: typeof openBackend;
+  readonly createTcpServer: (options: ServerOpts) => TcpServer;
+}
 
 export interface ServerOptions {
   /** Default: 127.0.0.1, so that exposing the server to the network is an explicit choice. */
@@ -64,12 +76,16 @@ export interface ServerOptions {
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
 export class Server implements AsyncDisposable {
   readonly host: string;
-  readonly #backend: HttpBackend;
-  /** Tracks all WebSocket connections, and owns the memory limits that they share with the HTTP API. */
+  readonly #requestMemory: RequestMemory;
+  readonly #responseMemory: ResponseMemory;
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
-  readonly #environment: ServerEnvironment;
+  readonly #clock: Clock;
+  /** Shows the same time as `#clock`, but its timers keep the process running. */
+  readonly #keepAliveClock: Clock;
+  readonly #random: Random | undefined;
+  #backend: HttpBackend | undefined;
   #redis: RedisServer | undefined;
   /** The in-process client that the HTTP handlers use. Set by `serve`. */
   #kv: KeyValue | undefined;
@@ -77,20 +93,17 @@ export class Server implements AsyncDisposable {
   #trendRecorder: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
-  private constructor(
-    host: string,
-    backend: HttpBackend,
-    hub: ConnectionHub,
-    http: HttpApi,
-    logger: Logger,
-    environment: ServerEnvironment,
-  ) {
+  private constructor(host: string, limits: ServerLimits, logger: Logger, environment?: ServerEnvironment) {
     this.host = host;
-    this.#backend = backend;
-    this.#hub = hub;
-    this.#http = http;
     this.#logger = logger;
-    this.#environment = environment;
+    this.#clock = environment?.clock ?? systemClock({ keepAlive: false });
+    this.#keepAliveClock = environment?.clock ?? systemClock({ keepAlive: true });
+    this.#random = environment?.random;
+    const defer = environment?.defer ?? queueMicrotask;
+    this.#requestMemory = new RequestMemory(limits.bytesInFlightTotalMax);
+    this.#responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, this.#clock);
+    this.#hub = new ConnectionHub(limits, this.#requestMemory, this.#responseMemory, this.#clock, defer, logger);
+    this.#http = new HttpApi(limits, this.#responseMemory, logger, isLoopback(host), this.#keepAliveClock);
   }
 
   /**
@@ -102,20 +115,20 @@ export class Server implements AsyncDisposable {
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
     const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
-    const { environment = SYSTEM_ENVIRONMENT } = options;
+    const { environment, redis, tls } = options;
     const limits = resolveLimits(options, logger);
-    const hub = new ConnectionHub(limits, logger, environment);
-    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host), environment.keepAliveClock);
-    const backend = await environment.openBackend(
+    const instance = new Server(host, limits, logger, environment);
+    const backend = await (environment?.openBackend ?? openBackend)(
       backendChoice,
-      { ...backendOptions(host, port, limits, hub.requestMemory), tls: options.tls },
-      backendHandlers(hub, http),
+      backendOptions(host, port, tls, limits, instance.#requestMemory),
+      backendHandlers(instance.#hub, instance.#http),
       logger,
     );
+    instance.#backend = backend;
     logger.debug('listening for clients', { host, port: backend.port, server: backend.kind });
-    const instance = new Server(host, backend, hub, http, logger, environment);
     try {
-      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, environment, options.tls));
+      if (redis !== undefined)
+        await instance.#openRedis(redis, limits, tls, environment?.unixMs, environment?.createTcpServer);
       return instance;
     } catch (error) {
       await instance.close();
@@ -123,8 +136,35 @@ export class Server implements AsyncDisposable {
     }
   }
 
+  async #openRedis(
+    addresses: RedisAddresses,
+    limits: ServerLimits,
+    tls: TlsContext | undefined,
+    unixMs = () => Date.now(),
+    createTcpServer: (options: ServerOpts) => TcpServer = createServer,
+  ): Promise<void> {
+    const { RedisServer } = await import('./redis/server.js');
+    const redis = new RedisServer(addresses, {
+      tls,
+      connectionsMax: limits.redisConnectionsMax,
+      memoryBytesMax: limits.redisBytesTotalMax,
+      drainMs: limits.drainMs,
+      handshakeMs: limits.handshakeMs,
+      logger: this.#logger,
+      clock: this.#clock,
+      keepAliveClock: this.#keepAliveClock,
+      random: this.#random,
+      unixMs,
+      createTcpServer,
+    });
+    await redis.listen().catch((cause) => {
+      throw listenError(addresses.listen.host, addresses.listen.port, cause);
+    });
+    this.#redis = redis;
+  }
+
   get port(): number {
-    return this.#backend.port;
+    return this.#backend?.port ?? 0;
   }
 
   /** The listening address as host:port. */
@@ -141,42 +181,42 @@ export class Server implements AsyncDisposable {
   serve(node: ServedNode): void {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = node;
-    const { responseMemory } = this.#hub;
-    const environment = this.#environment;
+    const responseMemory = this.#responseMemory;
+    const openClient = (transport: LocalTransport): KeyValueClient =>
+      new KeyValueClient({ transport, clock: this.#clock, keepAliveClock: this.#keepAliveClock, random: this.#random });
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
-    const transport = new LocalTransport(service, () => responseMemory.sendCapacityFor(0));
-    const kv = new KeyValueClient({ ...environment, transport });
-    const metrics = new Metrics({
-      node,
-      connections: this.#hub.stats,
-      http: this.#http.stats,
-      redis: this.#redis?.stats,
-      responseMemory,
-      logger: this.#logger,
-    });
-    const trendRecorder = new TrendRecorder(service, environment.clock, this.#logger);
-    this.#trendRecorder = trendRecorder;
+    const kv = openClient(new LocalTransport(service, () => responseMemory.sendCapacityFor(0)));
     this.#kv = kv;
-    const idempotentWriter = new IdempotentWriter(service, environment.random, environment.clock);
-    this.#http.attach({
-      environment,
+    const readMetrics = (): string =>
+      renderMetrics(
+        service.nodeId,
+        node.metrics(),
+        this.#hub.stats,
+        this.#http.stats,
+        this.#redis?.stats,
+        responseMemory.usedBytes,
+        this.#logger,
+      );
+    const trend = new TrendRecorder(service, this.#clock, this.#logger);
+    this.#trendRecorder = trend;
+    const writer = new IdempotentWriter(service, this.#random, this.#clock);
+    const { closing } = this.#http;
+    const handlers = createHandlers(
       service,
       kv,
-      selectWriter: writerSelector(keyValueWriter(kv), idempotentWriter),
-      idempotentWriter,
-      trendPoints: () => trendRecorder.points,
-      readMetrics: () => metrics.read(),
-    });
-    this.#hub.attach(service);
+      openClient,
+      writer,
+      this.#clock,
+      closing,
+      () => trend.points,
+      readMetrics,
+    );
+    this.#http.attach(service, service.access, handlers);
+    this.#hub.attach(service, service.access);
     this.#redis?.attach(service);
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
-  }
-
-  /** Resolves when the last WebSocket client has disconnected, or after `timeoutMs`. */
-  waitUntilNoClients(timeoutMs: number): Promise<void> {
-    return this.#hub.waitUntilEmpty(timeoutMs);
   }
 
   /**
@@ -185,7 +225,7 @@ export class Server implements AsyncDisposable {
    * writes.
    */
   async transferAndClose(node: { transferLeadership(): Promise<boolean> }): Promise<void> {
-    if (await node.transferLeadership()) await this.waitUntilNoClients(CLIENT_MIGRATION_MS);
+    if (await node.transferLeadership()) await this.#hub.waitUntilEmpty(CLIENT_MIGRATION_MS);
     await this.close();
   }
 
@@ -201,10 +241,10 @@ export class Server implements AsyncDisposable {
 
   async #close(): Promise<void> {
     this.#trendRecorder?.stop();
-    this.#backend.stopListening();
+    this.#backend?.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
     await this.#kv?.close();
-    await this.#backend.close();
+    await this.#backend?.close();
   }
 }
 
@@ -230,33 +270,10 @@ function fitToDescriptors(limits: ServerLimits, listenerCount: number, logger: L
   return { ...limits, socketsMax: share, connectionsMax, redisConnectionsMax };
 }
 
-async function openRedis(
-  addresses: RedisAddresses,
-  limits: ServerLimits,
-  logger: Logger,
-  environment: ServerEnvironment,
-  tls?: TlsContext,
-): Promise<RedisServer> {
-  const { RedisServer } = await import('./redis/server.js');
-  const redisServer = new RedisServer({
-    ...addresses,
-    tls,
-    connectionsMax: limits.redisConnectionsMax,
-    memoryBytesMax: limits.redisBytesTotalMax,
-    drainMs: limits.drainMs,
-    handshakeMs: limits.handshakeMs,
-    logger,
-    environment,
-  });
-  await redisServer.listen().catch((cause) => {
-    throw listenError(addresses.listen.host, addresses.listen.port, cause);
-  });
-  return redisServer;
-}
-
 function backendOptions(
   host: string,
   port: number,
+  tls: TlsContext | undefined,
   limits: ServerLimits,
   requestMemory: RequestMemory,
 ): BackendOptions {
@@ -265,6 +282,7 @@ function backendOptions(
   return {
     host,
     port,
+    tls,
     webSocketPath: SOCKET_PATH,
     frameBytesMax,
     bufferedBytesMax,

@@ -4,20 +4,19 @@ import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, computeTrendPoint, SAMPLE_INTERVAL_MS, type TrendPoint } from '../doctor/trend.js';
 import type { NodeStatus } from '../proto/status.js';
-import type { ServedService } from './node-interface.js';
+import type { NodeView } from './node-interface.js';
 
 export class TrendRecorder {
   /** One point per sampling interval, with the rates and latencies of that interval. Oldest first. */
   points: readonly TrendPoint[] = [];
-  /** This node's request handler, which can collect the status of every node. */
-  readonly #service: ServedService;
+  readonly #node: NodeView;
   readonly #clock: Clock;
   readonly #logger: Logger;
   #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
-  constructor(service: ServedService, clock: Clock, logger: Logger) {
-    this.#service = service;
+  constructor(node: NodeView, clock: Clock, logger: Logger) {
+    this.#node = node;
     this.#clock = clock;
     this.#logger = logger;
     this.#tick();
@@ -35,11 +34,11 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
-    const statuses = await this.#service.nodeStatuses();
+    const statuses = await this.#node.nodeStatuses();
     const previous = this.#previousStatuses;
     this.#previousStatuses = statuses;
     // `vitals` are a node's health measurements. The point takes its timestamp from the vitals of this node.
-    const ownVitals = statuses.find(({ id }) => id === this.#service.nodeId)?.vitals;
+    const ownVitals = statuses.find(({ id }) => id === this.#node.nodeId)?.vitals;
     if (ownVitals !== undefined)
       this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);
   }

@@ -1,3 +1,4 @@
+import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
@@ -10,14 +11,14 @@ import { applyChecked, errorMessage, type StateMachine, snapshotChecked } from '
 const BATCH_OVERHEAD_BYTES = 64;
 const RETRY_MS = 20;
 
-export interface ApplierListener {
-  /** Called after a batch was applied, with one result per command. */
-  onResults(batch: Batch, results: readonly unknown[]): void;
-  /** Called when the state is valid and may have advanced. */
-  onProgress(): void;
-  /** Called when the state machine has applied all batches that the last scan of the local store found. */
-  onCaughtUp(): void;
-  onFailed(error: unknown): void;
+interface ApplierEvents {
+  /** Emitted after a batch was applied, with one result per command. */
+  results: [batch: Batch, results: readonly unknown[]];
+  /** Emitted when the state is valid and may have advanced. */
+  progress: [];
+  /** Emitted when the state machine has applied all batches that the last scan of the local store found. */
+  caughtUp: [];
+  failed: [error: unknown];
 }
 
 // SAFETY: the state of the application's state machine.
@@ -34,10 +35,10 @@ export interface ApplierListener {
  * sequence. No other class modifies the state machine.
  */
 export class Applier {
+  readonly events = new EventEmitter<ApplierEvents>();
   readonly #machine: StateMachine;
   readonly #journalStore: JournalStore;
   readonly #clock: Clock;
-  readonly #listener: ApplierListener;
   /** The position of the last applied batch, and the total size of the batches up to it. */
   #applied: JournalPoint = { position: 0, journalBytes: 0 };
   #isStateValid = false;
@@ -48,11 +49,10 @@ export class Applier {
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
   #activeSnapshot: Promise<unknown> | null = null;
 
-  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock, listener: ApplierListener) {
+  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock) {
     this.#machine = machine;
     this.#journalStore = journalStore;
     this.#clock = clock;
-    this.#listener = listener;
   }
 
   get applied(): JournalPoint {
@@ -117,16 +117,16 @@ export class Applier {
         }
         this.#apply(position, batch);
       }
-      this.#listener.onProgress();
+      this.events.emit('progress');
     }
-    this.#listener.onCaughtUp();
+    this.events.emit('caughtUp');
   }
 
   #apply(position: number, bytes: Uint8Array): void {
     const batch = decodeBatch(bytes);
     this.#applied = { position, journalBytes: this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES };
     try {
-      this.#listener.onResults(batch, applyChecked(this.#machine, batch.commands));
+      this.events.emit('results', batch, applyChecked(this.#machine, batch.commands));
     } catch (cause) {
       this.#fail(cannotApplyError(`apply batch ${position}`, cause));
     }
@@ -139,7 +139,7 @@ export class Applier {
     if (snapshot.id !== NO_SNAPSHOT.id) await this.#loadSnapshot(snapshot);
     this.#applied = { position: snapshot.position, journalBytes: snapshot.journalBytes };
     this.#isStateValid = true;
-    this.#listener.onProgress();
+    this.events.emit('progress');
   }
 
   /**
@@ -172,7 +172,7 @@ export class Applier {
 
   #fail(error: unknown): void {
     this.stop();
-    this.#listener.onFailed(error);
+    this.events.emit('failed', error);
   }
 }
 

@@ -21,12 +21,15 @@ import { Applier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
 import { JournalStore } from './journal-store.js';
 import { Proposer } from './proposer.js';
-import { type SnapshotOptions, Snapshotter } from './snapshotter.js';
+import { Snapshotter } from './snapshotter.js';
 import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
 
 const CALLS_MAX = 131_072;
 
-export interface RuntimeOptions extends SnapshotOptions {
+export interface RuntimeOptions {
+  readonly snapshotAfterBytes: number;
+  readonly chunkBytes: number;
+  readonly clock: Clock;
   readonly stateMachine: StateMachine;
   /** A clock with the same time as `clock`, whose timers keep the process alive. */
   readonly keepAliveClock: Clock;
@@ -60,22 +63,14 @@ export class StateMachineRuntime {
   #hasFailed = false;
 
   constructor(node: KvNode, options: RuntimeOptions) {
-    const { stateMachine, clock, keepAliveClock, random, timeoutMs } = options;
+    const { stateMachine, clock, keepAliveClock, random, timeoutMs, snapshotAfterBytes, chunkBytes } = options;
     this.#options = options;
     this.rebuilt = new Promise((resolve, reject) => {
       this.#rebuilding = { resolve, reject };
     });
     this.#transport = new LocalTransport(node.service);
     this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
-    this.#applier = new Applier(stateMachine, this.journalStore, clock, {
-      onResults: (batch, results) => this.#proposer.onResults(batch, results),
-      onProgress: () => {
-        this.#waiters.resumeReady();
-        if (node.service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
-      },
-      onCaughtUp: () => this.#rebuilding?.resolve(),
-      onFailed: (error) => this.#fail(error),
-    });
+    this.#applier = new Applier(stateMachine, this.journalStore, clock);
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     this.#proposer = new Proposer(
       this.journalStore,
@@ -84,7 +79,15 @@ export class StateMachineRuntime {
       /* proposerId */ random(),
       (settled) => void this.#calls.track(settled),
     );
-    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, clock, snapshotAfterBytes, chunkBytes);
+    const { events } = this.#applier;
+    events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
+    events.on('progress', () => {
+      this.#waiters.resumeReady();
+      if (node.service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
+    });
+    events.on('caughtUp', () => this.#rebuilding?.resolve());
+    events.on('failed', (error) => this.#fail(error));
     node.events.on('failed', (error) => this.#fail(error));
     // Make the store apply committed entries without delay, and wake the applier each time that it has.
     node.applyEagerly(() => this.#applier.wake());

@@ -19,12 +19,6 @@ const RETRY_MS = 2_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
 const STALL_TIMEOUT_MS = 60_000;
 
-export interface SnapshotOptions {
-  readonly clock: Clock;
-  readonly snapshotAfterBytes: number;
-  readonly chunkBytes: number;
-}
-
 // SAFETY: deletions are replicated, so no node keeps a copy of deleted data.
 // Claim:   at every log index, the current snapshot is complete, and all batches after it exist.
 // Why:     a snapshot becomes current only after all its chunks are written, and only if no newer one was started. So
@@ -41,7 +35,9 @@ export interface SnapshotOptions {
 export class Snapshotter {
   readonly #journalStore: JournalStore;
   readonly #applier: Applier;
-  readonly #options: SnapshotOptions;
+  readonly #clock: Clock;
+  readonly #afterBytes: number;
+  readonly #chunkBytes: number;
   /**
    * The current snapshot's metadata as it was last read or written. Another node may have written a newer one since.
    */
@@ -49,10 +45,12 @@ export class Snapshotter {
   #inProgress: Promise<void> | null = null;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(journalStore: JournalStore, applier: Applier, options: SnapshotOptions) {
+  constructor(journalStore: JournalStore, applier: Applier, clock: Clock, afterBytes: number, chunkBytes: number) {
     this.#journalStore = journalStore;
     this.#applier = applier;
-    this.#options = options;
+    this.#clock = clock;
+    this.#afterBytes = afterBytes;
+    this.#chunkBytes = chunkBytes;
   }
 
   /**
@@ -61,15 +59,14 @@ export class Snapshotter {
    */
   get #isDue(): boolean {
     const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#currentSnapshot.journalBytes;
-    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#currentSnapshot.bytes);
+    return bytesSinceSnapshot >= Math.max(this.#afterBytes, this.#currentSnapshot.bytes);
   }
 
   /** Starts a snapshot if one is due and none is in progress. */
   startIfDue(onFailed: (error: unknown) => void): void {
-    const { clock } = this.#options;
-    if (this.#inProgress !== null || !this.#isDue || clock.now() < this.#retryAt) return;
+    if (this.#inProgress !== null || !this.#isDue || this.#clock.now() < this.#retryAt) return;
     this.#start(() => this.#isDue).catch((error: unknown) => {
-      this.#retryAt = clock.now() + RETRY_MS;
+      this.#retryAt = this.#clock.now() + RETRY_MS;
       onFailed(error);
     });
   }
@@ -89,7 +86,7 @@ export class Snapshotter {
   }
 
   async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
-    const [journalStore, applier, { chunkBytes }] = [this.#journalStore, this.#applier, this.#options];
+    const [journalStore, applier, chunkBytes] = [this.#journalStore, this.#applier, this.#chunkBytes];
     this.#currentSnapshot = await journalStore.readCurrentSnapshot('linearizable');
     if (!isNeeded()) return;
     const id = await journalStore.beginSnapshot();
@@ -115,7 +112,7 @@ export class Snapshotter {
     try {
       for (;;) {
         const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
-          const timer = this.#options.clock.after(STALL_TIMEOUT_MS, () =>
+          const timer = this.#clock.after(STALL_TIMEOUT_MS, () =>
             reject(
               new Error(`the state machine did not produce the next snapshot chunk within ${STALL_TIMEOUT_MS} ms`),
             ),
@@ -144,7 +141,7 @@ export class Snapshotter {
     const writes: Promise<void>[] = [];
     let failedWrite: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
-    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
+    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#chunkBytes))) {
       // Awaiting a failed write throws its error.
       if (failedWrite !== undefined) await failedWrite;
       const chunkIndex = count++;
@@ -159,7 +156,7 @@ export class Snapshotter {
       writes.push(write);
       if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
       // yield, so that heartbeats are sent.
-      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve));
+      await new Promise<void>((resolve) => this.#clock.endOfTurn(resolve));
     }
     return { bytes, writes };
   }

@@ -1,8 +1,7 @@
 // Tests Idempotency-Keys whose session is in a Raft group that the cluster does not have, as after a restore.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
-import { encodeShardMap, INITIAL_SHARD_MAP } from '../../../ts/proto/shard-map.js';
+import { INITIAL_SHARD_MAP } from '../../../ts/proto/shard-map.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
@@ -34,13 +33,7 @@ test('a session of the newest group works on a node whose shard map lacks that g
   );
   const key = parseIdempotencyKey(`${session}-1`);
   assert.equal(key?.group, 3);
-  const withOutdatedMap: Pick<typeof service, 'handle'> = {
-    handle: (frame, requester) => {
-      const { kind, group, request } = readFrameHeader(frame);
-      if (kind === FRAME.shards) requester.reply(encodeShardMap(INITIAL_SHARD_MAP, group, request));
-      else service.handle(frame, requester);
-    },
-  };
+  const withOutdatedMap = { shardMap: INITIAL_SHARD_MAP, handle: service.handle.bind(service) };
   const result = await harness.runUntilDone(
     new IdempotentWriter(withOutdatedMap, random, clock).write(key, WRITE, TIMEOUT_MS),
   );

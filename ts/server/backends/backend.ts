@@ -5,7 +5,7 @@
 // BackendHandlers.
 
 import type { TlsContext } from '../../tls/tls.js';
-import type { RequestMemory } from '../request-memory.js';
+import type { RequestMemory } from '../flow-control.js';
 
 export type BackendKind = 'uws' | 'ws';
 

@@ -1,80 +1,84 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 import { EraftError } from '../../base/errors.js';
-import type { RequestMemory } from '../request-memory.js';
-import { bodyTimeoutError, bodyTooLargeError, clientDisconnectedError } from './errors.js';
+import type { RequestMemory } from '../flow-control.js';
+import { HttpProblem } from '../http/problem.js';
 
-export interface BodyOptions {
-  readonly bytesMax: number;
-  /** The time allowed until the last byte arrives. */
-  readonly timeoutMs: number;
-  /** The memory limit that the requests of all connections share. */
-  readonly requestMemory: RequestMemory;
+/** Receives a body from a backend. Calls after the body has completed or failed are ignored. */
+interface BodySink {
+  /** Adds a chunk without copying it, so the caller must not reuse its memory. */
+  append(chunk: Uint8Array): void;
+  end(): void;
+  /** Called when the client has disconnected. */
+  abort(cause?: unknown): void;
 }
 
-export class BodyCollector {
-  /**
-   * Resolves with the complete body. Rejects if the body is too large or too slow, the shared memory limit is reached,
-   * or the client disconnects.
-   */
-  readonly result: Promise<Uint8Array>;
-  readonly #options: BodyOptions;
-  readonly #timer: NodeJS.Timeout;
-  #chunks: Uint8Array[] = [];
-  #bytes = 0;
-  #settled = false;
-  #resolve: (body: Uint8Array) => void = () => undefined;
-  #reject: (error: unknown) => void = () => undefined;
+export class BodyReader {
+  readonly #memory: RequestMemory;
+  readonly #timeoutMs: number;
 
-  constructor(options: BodyOptions) {
-    this.#options = options;
-    this.result = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
+  /** @param timeoutMs - The time allowed until the last byte of a body arrives. */
+  constructor(memory: RequestMemory, timeoutMs: number) {
+    this.#memory = memory;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Implements `BackendRequest.body`. Calls `subscribe` at once, unless the Content-Length header is too large. */
+  read(contentLength: string, bytesMax: number, subscribe: (sink: BodySink) => void): Promise<Uint8Array> {
+    return new Promise((resolve, reject) => {
+      if (Number(contentLength) > bytesMax) throw bodyTooLargeError(Number(contentLength), bytesMax);
+      let chunks: Uint8Array[] | undefined = []; // undefined once the promise has settled
+      let bytes = 0;
+      const settle = (error?: Error): void => {
+        if (chunks === undefined) return;
+        clearTimeout(timer);
+        this.#memory.release(bytes);
+        if (error !== undefined) reject(error);
+        else resolve(chunks.length === 1 ? (chunks[0] as Uint8Array) : Buffer.concat(chunks));
+        chunks = undefined;
+      };
+      const append = (chunk: Uint8Array): void => {
+        if (chunks === undefined || chunk.length === 0) return;
+        if (bytes + chunk.length > bytesMax) settle(bodyTooLargeError(bytes + chunk.length, bytesMax));
+        // As much memory must remain free as this body already holds, so that it cannot starve other requests.
+        else if (this.#memory.tryReserve(chunk.length, /* connectionBytes */ bytes)) {
+          bytes += chunk.length;
+          chunks.push(chunk);
+        } else {
+          const limit = `the server's limit of ${this.#memory.bytesMax} bytes for buffered requests`;
+          settle(new EraftError('ERAFT_OVERLOADED', `${limit} is reached; retry later`));
+        }
+      };
+      const timer = setTimeout(() => settle(bodyTimeoutError(this.#timeoutMs)), this.#timeoutMs);
+      timer.unref();
+      subscribe({ append, end: () => settle(), abort: (cause) => settle(clientDisconnectedError(cause)) });
     });
-    this.#timer = setTimeout(() => this.#fail(bodyTimeoutError(options.timeoutMs)), options.timeoutMs);
-    this.#timer.unref();
   }
+}
 
-  /** Adds a chunk without copying it, so the caller must not reuse its memory. */
-  append(chunk: Uint8Array): void {
-    if (this.#settled || chunk.length === 0) return;
-    const { bytesMax, requestMemory } = this.#options;
-    if (this.#bytes + chunk.length > bytesMax) this.#fail(bodyTooLargeError(this.#bytes + chunk.length, bytesMax));
-    // `tryReserve` also requires as much memory to remain free as this body already holds, so that one large body
-    // cannot starve other requests.
-    else if (requestMemory.tryReserve(chunk.length, /* connectionBytes */ this.#bytes)) {
-      this.#bytes += chunk.length;
-      this.#chunks.push(chunk);
-    } else {
-      const message = `the server's limit of ${requestMemory.bytesMax} bytes for buffered requests is reached; retry later`;
-      this.#fail(new EraftError('ERAFT_OVERLOADED', message));
-    }
-  }
+function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
+  return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body exceeds the limit of ${bytesMax} bytes`, {
+    bytes,
+    bytesMax,
+  });
+}
 
-  /** Called when the last chunk has arrived. */
-  end(): void {
-    if (this.#settled) return;
-    const [first] = this.#chunks;
-    const body = this.#chunks.length === 1 && first !== undefined ? first : Buffer.concat(this.#chunks);
-    this.#settle();
-    this.#resolve(body);
-  }
+/** A 408 response that also closes the slow client's connection. */
+function bodyTimeoutError(timeoutMs: number): HttpProblem {
+  const message = `the request body did not arrive within ${timeoutMs} ms`;
+  return new HttpProblem(
+    408,
+    'REQUEST_TOO_SLOW',
+    'not-applied',
+    message,
+    /* extraFields */ {},
+    { Connection: 'close' },
+  );
+}
 
-  /** Called when the client has disconnected. */
-  abort(cause?: unknown): void {
-    this.#fail(clientDisconnectedError(cause));
-  }
-
-  #fail(error: unknown): void {
-    if (this.#settled) return;
-    this.#settle();
-    this.#reject(error);
-  }
-
-  #settle(): void {
-    this.#settled = true;
-    clearTimeout(this.#timer);
-    this.#options.requestMemory.release(this.#bytes);
-    this.#chunks = [];
-  }
+/** The error that is thrown to stop the handler of a disconnected client. It is never sent as a response. */
+function clientDisconnectedError(cause?: unknown): EraftError {
+  return new EraftError('ERAFT_ABORTED', 'the client disconnected before the request was complete', {
+    cause,
+    outcome: 'not-applied',
+  });
 }

@@ -2,9 +2,8 @@
 // library, and "the handler" is eraft's code that serves a request. backends/uws.ts lists the library's pitfalls. Its
 // `cork(action)` combines the writes of `action` into one system call.
 import { STATUS_CODES } from 'node:http';
-import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import { BodyCollector } from './body.js';
-import { bodyTooLargeError } from './errors.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
+import type { BodyReader } from './body.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
 export class UwsBackendRequest implements BackendRequest {
@@ -16,10 +15,10 @@ export class UwsBackendRequest implements BackendRequest {
   readonly #headers = new Map<string, string>();
   readonly #nativeResponse: UwsResponse;
   readonly #response: UwsBackendResponse;
-  readonly #options: BackendOptions;
+  readonly #bodyReader: BodyReader;
 
   /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
-  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, options: BackendOptions) {
+  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, bodyReader: BodyReader) {
     this.method = request.getCaseSensitiveMethod();
     this.path = request.getUrl();
     this.query = request.getQuery() ?? '';
@@ -32,7 +31,7 @@ export class UwsBackendRequest implements BackendRequest {
     this.hasConflictingLengths = hasConflictingLengths;
     this.#nativeResponse = native;
     this.#response = response;
-    this.#options = options;
+    this.#bodyReader = bodyReader;
   }
 
   /** The client's IP address, or '' after a disconnect. */
@@ -45,18 +44,14 @@ export class UwsBackendRequest implements BackendRequest {
   }
 
   body(bytesMax: number): Promise<Uint8Array> {
-    const contentLength = Number(this.header('content-length') || 0);
-    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
-    // `requestMemory` limits the memory that request bodies may hold.
-    const { httpRequestMs, requestMemory } = this.#options;
-    const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
-    this.#response.setAbortListener(() => body.abort());
-    this.#nativeResponse.onData((chunk, isLast) => {
-      // Copy the chunk, because it is valid only during this callback.
-      body.append(new Uint8Array(chunk.slice(0)));
-      if (isLast) body.end();
+    return this.#bodyReader.read(this.header('content-length'), bytesMax, (body) => {
+      this.#response.setAbortListener(() => body.abort());
+      this.#nativeResponse.onData((chunk, isLast) => {
+        // Copy the chunk, because it is valid only during this callback.
+        body.append(new Uint8Array(chunk.slice(0)));
+        if (isLast) body.end();
+      });
     });
-    return body.result;
   }
 }
 

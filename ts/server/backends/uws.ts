@@ -12,9 +12,10 @@ import { type AddressInfo, createServer } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
 import type { TlsContext } from '../../tls/tls.js';
+import { FrameInbox, INBOX_FULL } from '../flow-control.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
-import { listenError } from './errors.js';
-import { FrameInbox, INBOX_FULL } from './inbox.js';
+import { BodyReader } from './body.js';
+import { listenError } from './listen-error.js';
 import { statusLine, UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
 import {
   LISTEN_EXCLUSIVELY,
@@ -61,6 +62,7 @@ class UwsBackend implements HttpBackend {
   readonly #apps = new Map<UwsApp, { sockets: number }>();
   #stopWatchingTls: (() => void) | undefined;
   readonly #options: BackendOptions;
+  readonly #bodyReader: BodyReader;
   readonly #handlers: BackendHandlers;
   #listenSocket: unknown;
   #port = 0;
@@ -70,6 +72,7 @@ class UwsBackend implements HttpBackend {
   constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers) {
     this.#uws = uws;
     this.#options = options;
+    this.#bodyReader = new BodyReader(options.requestMemory, options.httpRequestMs);
     this.#handlers = handlers;
     this.#app = this.#newApp();
   }
@@ -112,7 +115,7 @@ class UwsBackend implements HttpBackend {
         request.getCaseSensitiveMethod() === 'HEAD',
         options.httpIdleMs,
       );
-      const backendRequest = new UwsBackendRequest(request, response, backendResponse, options);
+      const backendRequest = new UwsBackendRequest(request, response, backendResponse, this.#bodyReader);
       if (backendRequest.hasConflictingLengths)
         backendResponse.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
       else handlers.onRequest(backendRequest, backendResponse);

@@ -2,9 +2,9 @@
 // which combines node:http with the `ws` package.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import { BodyCollector } from './body.js';
-import { bodyTooLargeError } from './errors.js';
+import { splitOnce } from '../http/parse.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
+import type { BodyReader } from './body.js';
 
 export class WsBackendRequest implements BackendRequest {
   readonly method: string;
@@ -13,16 +13,14 @@ export class WsBackendRequest implements BackendRequest {
   /** The common name of the client's verified TLS certificate. */
   readonly certificate: string | undefined;
   readonly #request: IncomingMessage;
-  readonly #options: BackendOptions;
+  readonly #bodyReader: BodyReader;
 
-  constructor(request: IncomingMessage, options: BackendOptions, certificate?: string) {
+  constructor(request: IncomingMessage, bodyReader: BodyReader, certificate?: string) {
     this.certificate = certificate;
     this.#request = request;
-    this.#options = options;
+    this.#bodyReader = bodyReader;
     this.method = request.method ?? '';
-    const { path, query } = splitUrl(request.url ?? '');
-    this.path = path;
-    this.query = query;
+    [this.path, this.query] = splitOnce(request.url ?? '', '?');
   }
 
   /** The client's IP address. */
@@ -37,17 +35,13 @@ export class WsBackendRequest implements BackendRequest {
 
   body(bytesMax: number): Promise<Uint8Array> {
     const request = this.#request;
-    const contentLength = Number(this.header('content-length') || 0);
-    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
-    // `requestMemory` is the server-wide memory limit, against which the partly received body counts.
-    const { httpRequestMs, requestMemory } = this.#options;
-    const body = new BodyCollector({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
-    request.on('data', (chunk: Buffer) => body.append(chunk));
-    request.on('end', () => body.end());
-    request.on('error', (cause) => body.abort(cause));
-    // 'close' also follows a normal 'end'. The body is complete by then, so `abort` does nothing.
-    request.on('close', () => body.abort());
-    return body.result;
+    return this.#bodyReader.read(this.header('content-length'), bytesMax, (body) => {
+      request.on('data', (chunk: Buffer) => body.append(chunk));
+      request.on('end', () => body.end());
+      request.on('error', (cause) => body.abort(cause));
+      // 'close' also follows a normal 'end'. The body is complete by then, so `abort` does nothing.
+      request.on('close', () => body.abort());
+    });
   }
 }
 
@@ -165,11 +159,4 @@ export class WsBackendResponse implements BackendResponse {
     }
     this.#wakeWaiters();
   }
-}
-
-export function splitUrl(url: string): { path: string; query: string } {
-  const queryStart = url.indexOf('?');
-  return queryStart === -1
-    ? { path: url, query: '' }
-    : { path: url.slice(0, queryStart), query: url.slice(queryStart + 1) };
 }

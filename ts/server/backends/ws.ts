@@ -5,10 +5,11 @@ import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
+import { FrameInbox, INBOX_FULL } from '../flow-control.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
-import { listenError } from './errors.js';
-import { FrameInbox, INBOX_FULL } from './inbox.js';
-import { splitUrl, WsBackendRequest, WsBackendResponse } from './ws-http.js';
+import { BodyReader } from './body.js';
+import { listenError } from './listen-error.js';
+import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
 
 /** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
 const HEADER_BYTES_MAX = 32 * 1024;
@@ -43,6 +44,7 @@ export async function openWsBackend(options: BackendOptions, handlers: BackendHa
 class WsBackend implements HttpBackend {
   readonly kind = 'ws';
   readonly #options: BackendOptions;
+  readonly #bodyReader: BodyReader;
   readonly #handlers: BackendHandlers;
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
@@ -58,6 +60,7 @@ class WsBackend implements HttpBackend {
 
   constructor(options: BackendOptions, handlers: BackendHandlers) {
     this.#options = options;
+    this.#bodyReader = new BodyReader(options.requestMemory, options.httpRequestMs);
     this.#handlers = handlers;
     this.#http = createServer<typeof IncomingMessage>({
       IncomingMessage: WebSocketOnlyUpgradeMessage,
@@ -80,7 +83,7 @@ class WsBackend implements HttpBackend {
       // Without TLS there is no certificate, so the lookup is skipped.
       const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
       handlers.onRequest(
-        new WsBackendRequest(request, options, certificate),
+        new WsBackendRequest(request, this.#bodyReader, certificate),
         this.#trackResponse(request.socket, response),
       );
     });
@@ -174,12 +177,10 @@ class WsBackend implements HttpBackend {
       socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
       return;
     }
-    const path = splitUrl(request.url ?? '').path;
+    const upgrade = new WsBackendRequest(request, this.#bodyReader, authenticatedClientName(request.socket));
     const rejection =
-      path === this.#options.webSocketPath
-        ? this.#handlers.checkUpgrade(
-            new WsBackendRequest(request, this.#options, authenticatedClientName(request.socket)),
-          )
+      upgrade.path === this.#options.webSocketPath
+        ? this.#handlers.checkUpgrade(upgrade)
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.webSocketPath}\n` };
     if (rejection !== undefined) {
       // The timeouts of node:http no longer apply to this socket.

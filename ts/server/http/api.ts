@@ -1,24 +1,27 @@
 // The HTTP API, for curl and for languages without a client library. It is specified in docs/http.md. `buildRoutes`
-// maps each path to its handler.
+// maps each path to its handler, and `createHandlers` gives each handler its dependencies.
 
 import type { Bytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
 import type { KeyValueClient } from '../../client/key-value-client.js';
+import type { LocalTransport } from '../../client/local-transport.js';
 import type { TrendPoint } from '../../doctor/trend.js';
-import type { Caller } from '../../kv/auth/access-control.js';
+import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import type { BackendRequest, BackendResponse } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
-import type { ServerEnvironment } from '../environment.js';
+import type { ResponseMemory } from '../flow-control.js';
+import { DrainCounter } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
-import type { ServedService } from '../node-interface.js';
-import type { ResponseMemory } from '../response-memory.js';
+import type { NodeView, ServedService } from '../node-interface.js';
 import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
-import type { IdempotentWriter } from './idempotent-writer.js';
+import { type Exchange, type Handler, requestTimeoutMs } from './exchange.js';
+import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { changeNodes, listNodes } from './nodes.js';
 import { checkOrigin } from './origin.js';
@@ -26,23 +29,17 @@ import { badRequest, Query } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
 import { health, metricsResponse, ready, status, trend } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import {
-  type Handler,
-  type RequestContext,
-  requestTimeoutMs,
-  VALUE_BYTES_MAX,
-  type WriterSelector,
-} from './request-context.js';
 import { scan } from './scan.js';
 import { changeShards, listShards } from './shards.js';
 import { createSnapshot, streamSnapshot } from './snapshot.js';
 import { transact } from './transact.js';
 import { changeUsers, listUsers, whoami } from './users.js';
 import { adaptErrorForEventSource, watch } from './watch.js';
+import { keyValueWriter, type WriterSelector } from './writes.js';
 
 export interface HttpStats {
   requests: number;
-  inFlight: number;
+  readonly inFlight: DrainCounter;
   /** Requests that got status 429 (overloaded). */
   rejected: number;
 }
@@ -58,26 +55,11 @@ interface ConcurrencyLimit {
   active: number;
 }
 
-/** Available once the node has recovered its data. `buildRoutes` passes each handler the ones that it uses. */
-interface HttpServices {
-  readonly environment: ServerEnvironment;
-  readonly service: ServedService;
-  /** An in-process client of `service`. */
-  readonly kv: KeyValueClient;
-  readonly selectWriter: WriterSelector;
-  readonly idempotentWriter: IdempotentWriter;
-  /** Returns the metric samples of the last hour. */
-  readonly trendPoints: () => readonly TrendPoint[];
-  /** Returns the body of /metrics. */
-  readonly readMetrics: () => string;
-}
-
-type Endpoint = (context: RequestContext, services: HttpServices) => ReturnType<Handler>;
-/** By HTTP method. */
-type Endpoints = Readonly<Record<string, Endpoint>>;
+type Handlers = ReturnType<typeof createHandlers>;
 
 interface Route {
-  readonly handlers: ReadonlyMap<string, Endpoint>;
+  /** By HTTP method. */
+  readonly handlers: ReadonlyMap<string, keyof Handlers>;
   /** Undefined if the route has no concurrency limit. */
   readonly concurrency: ConcurrencyLimit | undefined;
   /** Zero if the route ignores request bodies. */
@@ -89,7 +71,7 @@ const NO_BODY = new Uint8Array(0);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 
 export class HttpApi {
-  readonly stats: HttpStats = { requests: 0, inFlight: 0, rejected: 0 };
+  readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
   readonly #limits: ServerLimits;
   readonly #responseMemory: ResponseMemory;
   readonly #logger: Logger;
@@ -97,9 +79,10 @@ export class HttpApi {
   readonly #clock: Clock;
   readonly #routes: ReadonlyMap<string, Route>;
   readonly #consoleFiles = new ConsoleFiles();
-  #services: HttpServices | undefined;
+  #attached: { readonly node: NodeView; readonly access: AccessControl; readonly handlers: Handlers } | undefined;
   readonly #closing = new AbortController();
-  #onIdle: (() => void) | undefined;
+  /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
+  readonly closing: AbortSignal = this.#closing.signal;
 
   /** @param isLoopbackOnly - True if the server listens only on a loopback address. */
   constructor(
@@ -118,39 +101,28 @@ export class HttpApi {
   }
 
   /** Starts serving the API, once the node has recovered its data. Until then, API requests get status 503. */
-  attach(services: HttpServices): void {
-    this.#services = services;
+  attach(node: NodeView, access: AccessControl, handlers: Handlers): void {
+    this.#attached = { node, access, handlers };
   }
 
   /** Handles one request. Never throws, and always sends a response eventually. */
   handleRequest(request: BackendRequest, response: BackendResponse): void {
     this.stats.requests += 1;
-    this.stats.inFlight += 1;
+    this.stats.inFlight.add(1);
     const hasTraceSubscribers = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
-    void (hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response)).finally(
-      () => {
-        this.stats.inFlight -= 1;
-        if (this.stats.inFlight === 0) this.#onIdle?.();
-      },
-    );
+    const responded = hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response);
+    void responded.finally(() => this.stats.inFlight.add(-1));
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
   checkOrigin(request: Pick<BackendRequest, 'header'>): string | undefined {
-    return checkOrigin(request, this.#isLoopbackOnly, () => this.#services?.service.status().address ?? '');
+    return checkOrigin(request, this.#isLoopbackOnly, () => this.#attached?.node.status().address ?? '');
   }
 
   /** Rejects new requests, and waits at most `ServerLimits.drainMs` for those in flight. */
   async close(): Promise<void> {
     this.#closing.abort();
-    if (this.stats.inFlight === 0) return;
-    await new Promise<void>((resolve) => {
-      const timer = this.#clock.after(this.#limits.drainMs, resolve);
-      this.#onIdle = () => {
-        timer.cancel();
-        resolve();
-      };
-    });
+    await this.stats.inFlight.drained(this.#clock, this.#limits.drainMs);
   }
 
   #respondTraced(request: BackendRequest, response: BackendResponse): Promise<number> {
@@ -191,14 +163,14 @@ export class HttpApi {
     const statusCode = result === undefined || response.started ? 200 : result.status;
     if (result !== undefined && response.started) response.destroy();
     else if (result !== undefined && !response.aborted) {
-      const closeHeader = this.#closing.signal.aborted ? { Connection: 'close' } : {};
+      const closeHeader = this.closing.aborted ? { Connection: 'close' } : {};
       response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
       // Until the client has read the body, it counts against the memory limit for responses. If that limit is reached,
       // the callback disconnects a stalled client.
       this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
     }
     await response.finished();
-    this.#responseMemory.setUnreadBytes(response, /* unreadBytes */ 0, () => undefined);
+    this.#responseMemory.release(response);
     return statusCode;
   }
 
@@ -212,27 +184,22 @@ export class HttpApi {
     if (this.#consoleFiles.has(request.path) && isGet(request.method)) return this.#consoleFiles.respond(request);
     const reason = this.checkOrigin(request);
     if (reason !== undefined) throw new HttpProblem(403, 'FORBIDDEN', 'not-applied', reason);
-    if (request.path === '/health' && isGet(request.method)) return health(this.#services?.service);
+    if (request.path === '/health' && isGet(request.method)) return health(this.#attached?.node);
     const route = this.#findRoute(request.path);
-    const handler = route.handlers.get(request.method);
-    if (handler === undefined) throw methodNotAllowed(request.method, route);
-    const services = this.#services;
-    const closing = this.#closing.signal;
-    if (services === undefined || closing.aborted) {
-      const state = services === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
+    const handlerName = route.handlers.get(request.method);
+    if (handlerName === undefined) throw methodNotAllowed(request.method, route);
+    if (this.#attached === undefined || this.closing.aborted) {
+      const state =
+        this.#attached === undefined ? 'this node is still recovering its data' : 'the server is shutting down';
       throw new EraftError('ERAFT_UNAVAILABLE', `${state}; retry later or on another node`);
     }
-    if (request.path === '/ready') return ready(services.service); // readiness checks need no authentication
+    const { node, access, handlers } = this.#attached;
+    if (request.path === '/ready') return ready(node); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
       isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    const caller = services.service.access.authenticate({
-      protocol: 'http',
-      socket: request,
-      credentials,
-      onRevoked,
-    });
+    const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
@@ -246,19 +213,35 @@ export class HttpApi {
         request.path.length + request.query.length + body.length,
       );
       if (rejection !== undefined) throw rejection;
-      const responseMemory = this.#responseMemory;
+      const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
-          if (isBusy && services.service.isShardLeaderless(key)) throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
+          if (isBusy && node.isShardLeaderless(key)) throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
         };
-        const context = { request, body, response, caller, responseMemory, signal, closing, rejectIfBusyAndLeaderless };
-        return handler(context, services);
+        return handlers[handlerName]({
+          request,
+          body,
+          response,
+          caller,
+          signal,
+          writeChunk,
+          rejectIfBusyAndLeaderless,
+        });
       });
       caller.recordBytesSent(result?.body.length ?? 0);
       return result;
     } finally {
       caller.close();
     }
+  }
+
+  async #writeChunk(response: BackendResponse, caller: Caller, chunk: string | Uint8Array): Promise<void> {
+    caller.recordBytesSent(chunk.length);
+    if (response.write(chunk)) return;
+    // Count the chunk as unread until it is sent. The callback disconnects a stalled client if memory runs out.
+    this.#responseMemory.setUnreadBytes(response, chunk.length, () => response.destroy());
+    await response.drained();
+    this.#responseMemory.release(response);
   }
 
   #findRoute(path: string): Route {
@@ -287,63 +270,75 @@ function buildRoutes({
     active: 0,
   };
   const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
-  const route = (handlers: Endpoints, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
+  const route = (handlers: Record<string, keyof Handlers>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
     if (get !== undefined && !byMethod.has('HEAD')) byMethod.set('HEAD', get);
     return { handlers: byMethod, concurrency, bodyBytesMax };
   };
-  const audit =
-    (action: string, endpoint: Endpoint): Endpoint =>
-    (context, services) =>
-      audited(action, () => endpoint(context, services))(context);
-  const key: Endpoints = {
-    GET: (context, { kv }) => getKey(context, kv),
-    PUT: (context, { selectWriter }) => putKey(context, selectWriter),
-    DELETE: (context, { selectWriter }) => deleteKey(context, selectWriter),
-    POST: (context, { kv, selectWriter }) => postKey(context, kv, selectWriter),
-  };
-  const users: Endpoints = {
-    GET: (context, { kv }) => listUsers(context, kv.users),
-    POST: audit('users', (context, { service, environment }) => changeUsers(context, service, environment)),
-  };
-  const snapshot: Endpoints = {
-    GET: audit('backup', (context, { kv, service, environment }) =>
-      streamSnapshot(context, kv, service, environment.clock),
-    ),
-    POST: audit('snapshot', (context, { service }) => createSnapshot(context, service)),
-  };
-  const nodes: Endpoints = {
-    GET: (context, { kv }) => listNodes(context, kv.cluster),
-    POST: audit('nodes', (context, { kv }) => changeNodes(context, kv.cluster)),
-  };
-  const shards: Endpoints = {
-    GET: (context, { kv }) => listShards(context, kv.cluster),
-    POST: audit('shards', (context, { kv }) => changeShards(context, kv.cluster)),
-  };
-  const transactions: Endpoints = { POST: (context, { selectWriter }) => transact(context, selectWriter) };
-  const sessions: Endpoints = { POST: (context, { idempotentWriter }) => openSession(context, idempotentWriter) };
-  const changes: Endpoint = (context, { kv, service, environment }) => watch(context, kv, service, environment.clock);
+  const key = { GET: 'getKey', PUT: 'putKey', DELETE: 'deleteKey', POST: 'postKey' } as const;
   return new Map([
-    [KEY_QUERY_PATH, route(key, requests, VALUE_BYTES_MAX)],
-    ['/v1/transact', route(transactions, requests, httpBodyBytesMax)],
-    ['/v1/sessions', route(sessions, requests)],
+    [KEY_QUERY_PATH, route(key, requests, LIMITS.valueBytesMax)],
+    ['/v1/transact', route({ POST: 'transact' }, requests, httpBodyBytesMax)],
+    ['/v1/sessions', route({ POST: 'openSession' }, requests)],
     // `{ ...requests }` is a separate limit of the same size, so that an administrator can still remove a user whose
     // requests fill all slots of `requests`.
-    ['/v1/users', route(users, { ...requests }, USERS_REQUEST_BYTES_MAX)],
-    ['/v1/whoami', route({ GET: whoami })],
-    ['/v1/scan', route({ GET: (context, { kv }) => scan(context, kv) }, downloads)],
-    ['/v1/watch', route({ GET: changes, POST: changes }, watches, VALUE_BYTES_MAX)],
-    ['/v1/snapshot', route(snapshot, downloads)],
-    ['/v1/cluster/nodes', route(nodes, requests)],
-    ['/v1/cluster/shards', route(shards, requests)],
+    ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, { ...requests }, USERS_REQUEST_BYTES_MAX)],
+    ['/v1/whoami', route({ GET: 'whoami' })],
+    ['/v1/scan', route({ GET: 'scan' }, downloads)],
+    ['/v1/watch', route({ GET: 'watch', POST: 'watch' }, watches, LIMITS.valueBytesMax)],
+    ['/v1/snapshot', route({ GET: 'backup', POST: 'snapshot' }, downloads)],
+    ['/v1/cluster/nodes', route({ GET: 'listNodes', POST: 'changeNodes' }, requests)],
+    ['/v1/cluster/shards', route({ GET: 'listShards', POST: 'changeShards' }, requests)],
     // The recent metric samples that the web console charts.
-    ['/v1/trend', route({ GET: (context, { trendPoints }) => trend(context, trendPoints()) }, requests)],
-    ['/v1/status', route({ GET: (context, { service }) => status(context, service) })],
-    ['/health', route({ GET: (_, { service }) => health(service) })],
-    ['/ready', route({ GET: (_, { service }) => ready(service) })],
-    ['/metrics', route({ GET: (_, { readMetrics }) => metricsResponse(readMetrics()) })],
+    ['/v1/trend', route({ GET: 'trend' }, requests)],
+    ['/v1/status', route({ GET: 'status' })],
+    ['/health', route({ GET: 'health' })],
+    ['/ready', route({ GET: 'ready' })],
+    ['/metrics', route({ GET: 'metrics' })],
   ]);
+}
+
+/** `kv` is an in-process client of `service`, and `openClient` opens another one. */
+export function createHandlers(
+  service: ServedService,
+  kv: KeyValueClient,
+  openClient: (transport: LocalTransport) => KeyValueClient,
+  idempotentWriter: IdempotentWriter,
+  clock: Clock,
+  closing: AbortSignal,
+  trendPoints: () => readonly TrendPoint[],
+  readMetrics: () => string,
+) {
+  const plainWriter = keyValueWriter(kv);
+  const selectWriter: WriterSelector = (request) => {
+    const key = parseIdempotencyKey(request.header('idempotency-key'));
+    return key === undefined ? plainWriter : (write, { timeoutMs }) => idempotentWriter.write(key, write, timeoutMs);
+  };
+  return {
+    getKey: (exchange) => getKey(exchange, kv),
+    putKey: (exchange) => putKey(exchange, selectWriter),
+    deleteKey: (exchange) => deleteKey(exchange, selectWriter),
+    postKey: (exchange) => postKey(exchange, kv, selectWriter),
+    transact: (exchange) => transact(exchange, selectWriter),
+    openSession: (exchange) => openSession(exchange, idempotentWriter),
+    scan: (exchange) => scan(exchange, kv),
+    watch: (exchange) => watch(exchange, kv, service, clock, closing),
+    whoami,
+    listUsers: (exchange) => listUsers(exchange, kv.users),
+    changeUsers: audited('users', (exchange) => changeUsers(exchange, service, openClient)),
+    backup: audited('backup', (exchange) => streamSnapshot(exchange, kv, (wait) => service.backup(wait), clock)),
+    snapshot: audited('snapshot', (exchange) => createSnapshot(exchange, service.snapshots)),
+    listNodes: (exchange) => listNodes(exchange, kv.cluster),
+    changeNodes: audited('nodes', (exchange) => changeNodes(exchange, kv.cluster)),
+    listShards: (exchange) => listShards(exchange, kv.cluster),
+    changeShards: audited('shards', (exchange) => changeShards(exchange, kv.cluster)),
+    trend: (exchange) => trend(exchange, trendPoints()),
+    status: (exchange) => status(exchange, service),
+    health: () => health(service),
+    ready: () => ready(service),
+    metrics: () => metricsResponse(readMetrics()),
+  } satisfies Record<string, Handler>;
 }
 
 /**
@@ -390,12 +385,12 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
 }
 
 /** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
-async function openSession(context: RequestContext, idempotentWriter: IdempotentWriter): Promise<HttpResponse> {
-  const { request } = context;
+async function openSession(exchange: Exchange, idempotentWriter: IdempotentWriter): Promise<HttpResponse> {
+  const { request } = exchange;
   if (request.header('idempotency-key') !== '')
     throw badRequest('a request that opens a session must not have an Idempotency-Key');
   const query = new Query(request.query, ['key', 'timeout']);
-  context.rejectIfBusyAndLeaderless(query.bytes('key') ?? '');
+  exchange.rejectIfBusyAndLeaderless(query.bytes('key') ?? '');
   // The optional `key` selects the shard that stores the session.
   const session = await idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
   // A session's writes are numbered from 1, so this is the Idempotency-Key of the first one.

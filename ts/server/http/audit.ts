@@ -2,7 +2,7 @@
 // HTTP or over the binary protocol (ts/kv/auth/frame-auditor.ts).
 import { EraftError } from '../../base/errors.js';
 import type { AuditAction } from '../../kv/auth/audit.js';
-import type { Handler, RequestContext } from './request-context.js';
+import type { Exchange, Handler } from './exchange.js';
 import { parseRights } from './users.js';
 
 /**
@@ -37,10 +37,10 @@ const VALUE_LENGTH_MAX = 256;
  *   becomes `<actionName>.<op>`.
  */
 export function audited(actionName: string, handler: Handler): Handler {
-  return async (context) => {
-    const logOutcome = context.caller.beginAudit(auditActionOf(actionName, context));
+  return async (exchange) => {
+    const logOutcome = exchange.caller.beginAudit(auditActionOf(actionName, exchange));
     try {
-      const response = await handler(context);
+      const response = await handler(exchange);
       logOutcome('ok');
       return response;
     } catch (error) {
@@ -56,7 +56,7 @@ export function audited(actionName: string, handler: Handler): Handler {
  * Describes the request for the audit log. Text that looks like an access token (`eraft_` and 43 characters) is
  * redacted.
  */
-function auditActionOf(actionName: string, { request, body }: RequestContext): AuditAction {
+function auditActionOf(actionName: string, { request, body }: Exchange): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';
   const parameters = [...query].filter(

@@ -12,17 +12,17 @@
 //          expired. Sequence numbers have no gaps. The secret in the header keeps other clients out of the session
 //          (native/core/src/store/apply/staged_sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
+
+import { Backoff } from '../../base/backoff.js';
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
-import type { Condition, Operation } from '../../client/key-value.js';
-import { operationCommand } from '../../client/options.js';
-import { responseTo } from '../../kv/internal-client.js';
-import type { Requester } from '../../kv/requester.js';
+import type { Condition } from '../../client/key-value.js';
+import { conditionCommand, operationCommand, transactCommand } from '../../client/options.js';
+import { copyBody, responseTo } from '../../kv/internal-client.js';
 import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
 import {
   allocateWriteFrame,
-  COMMAND,
   COMMAND_FLAG,
   CommandBuffer,
   encodeRegisterFrame,
@@ -36,16 +36,9 @@ import {
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import {
-  decodeShardMap,
-  encodeShardsRequest,
-  INITIAL_SHARD_MAP,
-  type ShardMap,
-  shardIndexOf,
-} from '../../proto/shard-map.js';
+import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
 import { encodeSystemScan, GROUP_COUNTER_KEY } from '../../proto/system-frames.js';
-import { copySlice } from '../../proto/table-reader.js';
-import type { ServedService } from '../node-interface.js';
+import type { FrameHandler } from '../node-interface.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
 import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
@@ -57,9 +50,7 @@ const EMPTY = new Uint8Array(0);
 const HEADER_BYTES_MAX = 1 * KiB;
 /** The errors of a request that was forwarded to a node that has stopped, or that no longer leads. */
 const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
-/** The bounds of the exponential backoff after such an error. */
-const RETRY_MS_MIN = 10;
-const RETRY_MS_MAX = 500;
+const RETRY_DELAYS = { initialMs: 10, maxMs: 500 };
 const SESSION_EXPIRED_MESSAGE =
   'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
@@ -94,24 +85,15 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
   );
 }
 
-interface ServiceRequest<T> {
-  readonly frame: Uint8Array;
-  readonly kind: number;
-  readonly responseKind: number;
-  readonly group: number;
-  readonly timeoutMs: number;
-  decode(body: Uint8Array): T;
-}
+type ShardedService = FrameHandler & { readonly shardMap: ShardMap };
 
 export class IdempotentWriter {
-  readonly #service: Pick<ServedService, 'handle'>;
+  readonly #service: ShardedService;
   readonly #random: Random | undefined;
   readonly #clock: Clock;
-  /** The most recently fetched shard map. */
-  #shardMap: ShardMap = INITIAL_SHARD_MAP;
 
   /** `random` generates the session secrets. Tests replace it and `clock` to run deterministically. */
-  constructor(service: Pick<ServedService, 'handle'>, random?: Random, clock = systemClock({ keepAlive: false })) {
+  constructor(service: ShardedService, random?: Random, clock = systemClock({ keepAlive: false })) {
     this.#clock = clock;
     this.#service = service;
     this.#random = random;
@@ -125,37 +107,19 @@ export class IdempotentWriter {
    *   is `<name>-1`.
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
-    // Refresh the shard map first. An outdated map would not always cause an error: a shard opens the session even if
-    // `key` has moved to another shard, as long as it still stores any client keys.
-    await this.#refreshShardMap(timeoutMs);
-    const session = await this.#tryRegister(key ?? EMPTY, timeoutMs);
-    if (session !== undefined) return session;
-    await this.#refreshShardMap(timeoutMs);
-    const retried = await this.#tryRegister(key ?? EMPTY, timeoutMs);
-    if (retried !== undefined) return retried;
+    // If a split leaves the group without client keys in the meantime, the second attempt sees the new shard map.
+    for (let attempt = 1; attempt <= 2; attempt++) {
+      const { shardMap } = this.#service;
+      const group = shardMap.shards[shardIndexOf(shardMap, key ?? EMPTY)]?.group ?? META_GROUP;
+      const secret = generateSessionSecret(this.#random);
+      const frame = encodeRegisterFrame(secret);
+      const deadline = this.#clock.now() + timeoutMs;
+      const result = await this.#retryLeaderChanges(deadline, () => this.#sendWrite(frame, group, deadline));
+      if (result.status === BATCH_STATUS.wrongShard) continue;
+      const name = `${result.firstRevision}-${Buffer.from(secret).toString('hex')}`;
+      return group === META_GROUP ? name : `${group}.${name}`;
+    }
     throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this session is being split; retry');
-  }
-
-  /**
-   * Returns the new session's name, or undefined if the shard map was stale and the group no longer stores client keys.
-   */
-  async #tryRegister(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
-    const group = this.#shardMap.shards[shardIndexOf(this.#shardMap, key)]?.group ?? META_GROUP;
-    const secret = generateSessionSecret(this.#random);
-    const frame = encodeRegisterFrame(secret);
-    const result = await this.#retryLeaderChanges(timeoutMs, (ms) => this.#sendWrite(frame, group, ms));
-    if (result.status === BATCH_STATUS.wrongShard) return undefined;
-    const { firstRevision } = result;
-    const name = `${firstRevision}-${Buffer.from(secret).toString('hex')}`;
-    return group === META_GROUP ? name : `${group}.${name}`;
-  }
-
-  async #refreshShardMap(timeoutMs: number): Promise<void> {
-    // `#send` fills in the request id and the deadline.
-    const frame = encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0);
-    const [kind, responseKind, group] = [FRAME.shards, FRAME.shardMap, META_GROUP];
-    const map = await this.#send({ frame, kind, responseKind, group, timeoutMs, decode: decodeShardMap });
-    this.#shardMap = map;
   }
 
   /**
@@ -173,20 +137,17 @@ export class IdempotentWriter {
     if (!this.#isKnownGroup(group) && (await this.#isUnassignedGroup(group, timeoutMs)))
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     try {
-      const remainingMs = deadline - this.#clock.now();
-      const result = await this.#retryLeaderChanges(remainingMs, (ms) => this.#execute(idempotencyKey, write, ms));
+      const result = await this.#retryLeaderChanges(deadline, () => this.#execute(idempotencyKey, write, deadline));
       return decodeWriteResult(result, write);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || this.#isKnownGroup(group)) throw error;
-      await this.#refreshShardMap(timeoutMs);
-      if (this.#isKnownGroup(group)) throw error;
       // No such group has appeared for the whole timeout. Its id may belong to a split that never happened.
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     }
   }
 
   #isKnownGroup(group: number): boolean {
-    return group === META_GROUP || this.#shardMap.shards.some((shard) => shard.group === group);
+    return group === META_GROUP || this.#service.shardMap.shards.some((shard) => shard.group === group);
   }
 
   /**
@@ -194,18 +155,17 @@ export class IdempotentWriter {
    * it may lack the latest split. The meta group's counter of group ids can, because it is incremented before a split.
    */
   async #isUnassignedGroup(group: number, timeoutMs: number): Promise<boolean> {
-    await this.#refreshShardMap(timeoutMs);
-    if (this.#isKnownGroup(group)) return false;
     try {
-      const { entries } = await this.#send({
-        frame: encodeSystemScan(GROUP_COUNTER_KEY, `${GROUP_COUNTER_KEY}\0`, /* limit */ 1),
-        kind: FRAME.scan,
-        responseKind: FRAME.scanPage,
-        group: META_GROUP,
-        // Leave time for the write, which does not need the meta group.
-        timeoutMs: Math.ceil(timeoutMs / 4),
-        decode: decodeScanPage,
-      });
+      const frame = encodeSystemScan(GROUP_COUNTER_KEY, `${GROUP_COUNTER_KEY}\0`, /* limit */ 1);
+      // Leave time for the write, which does not need the meta group.
+      const { entries } = await this.#send(
+        frame,
+        FRAME.scan,
+        FRAME.scanPage,
+        META_GROUP,
+        timeoutMs / 4,
+        decodeScanPage,
+      );
       const assignedCount = entries.next() ? Number(Buffer.from(entries.copyValue()).toString()) : 0;
       return group > FIRST_SHARD + assignedCount;
     } catch (error) {
@@ -216,26 +176,30 @@ export class IdempotentWriter {
   }
 
   /**
-   * Repeats `attempt` while it fails because the leader has changed, for at most `timeoutMs`. That is safe because the
+   * Repeats `attempt` while it fails because the leader has changed, until `deadline`. That is safe because the
    * session deduplicates writes, and a session that was opened twice only leaves an unused one behind. After an attempt
    * with an unknown outcome, no error is reported as `not-applied`.
    */
-  async #retryLeaderChanges<T>(timeoutMs: number, attempt: (remainingMs: number) => Promise<T>): Promise<T> {
-    const deadline = this.#clock.now() + timeoutMs;
-    let isInDoubt = false;
-    for (let delayMs = RETRY_MS_MIN; ; delayMs = Math.min(2 * delayMs, RETRY_MS_MAX)) {
+  async #retryLeaderChanges<T>(deadline: number, attempt: () => Promise<T>): Promise<T> {
+    const backoff = new Backoff(this.#clock, /* no jitter */ () => 0, RETRY_DELAYS);
+    const waitToRetry = () =>
+      new Promise<boolean>((resolve) => {
+        const delayMs = backoff.wait(() => resolve(true)) ?? 0;
+        if (this.#clock.now() + 2 * delayMs < deadline) return;
+        backoff.cancel();
+        resolve(false);
+      });
+    for (let isInDoubt = false; ; ) {
       try {
-        return await attempt(Math.max(1, Math.ceil(deadline - this.#clock.now())));
+        return await attempt();
       } catch (error) {
         if (!EraftError.is(error)) throw error;
         isInDoubt ||= error.outcome === 'unknown';
-        if (!LEADER_CHANGE_CODES.includes(error.code) || this.#clock.now() + 2 * delayMs >= deadline) {
-          if (!isInDoubt || error.outcome === 'unknown') throw error;
-          const message = `the write was sent and may have been applied: ${error.message}`;
-          throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
-        }
+        if (LEADER_CHANGE_CODES.includes(error.code) && (await waitToRetry())) continue;
+        if (!isInDoubt || error.outcome === 'unknown') throw error;
+        const message = `the write was sent and may have been applied: ${error.message}`;
+        throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
       }
-      await new Promise<void>((resolve) => this.#clock.after(delayMs, resolve));
     }
   }
 
@@ -245,19 +209,13 @@ export class IdempotentWriter {
    * coordinates. If that transaction cannot lock the keys of some shard, it fails with an error whose `shard` field is
    * set, and is retried until the deadline.
    */
-  async #execute(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
-    const deadline = this.#clock.now() + timeoutMs;
-    for (let flags = 0, remainingMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
+  async #execute(key: IdempotencyKey, write: HttpWrite, deadline: number): Promise<ResultReader> {
+    for (let flags = 0; ; flags = COMMAND_FLAG.crossShard) {
       const frame = encodeWriteFrame(write, flags);
       // The last argument lets the session discard its stored results up to that sequence number.
-      stampSession(
-        frame,
-        idempotencyKey.session,
-        idempotencyKey.sequence,
-        Math.max(0, idempotencyKey.sequence - RESULTS_RETAINED),
-      );
+      stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - RESULTS_RETAINED));
       try {
-        const result = await this.#sendWrite(frame, idempotencyKey.group, remainingMs);
+        const result = await this.#sendWrite(frame, key.group, deadline);
         if (result.status !== BATCH_STATUS.wrongShard && result.status !== BATCH_STATUS.blocked) return result;
         if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.wrongShard))
           throw new EraftError(
@@ -267,49 +225,42 @@ export class IdempotentWriter {
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
       }
-      remainingMs = Math.max(1, Math.ceil(deadline - this.#clock.now()));
     }
   }
 
-  #sendWrite(frame: Buffer, group: number, timeoutMs: number): Promise<ResultReader> {
-    const decode = (body: Uint8Array): ResultReader => new ResultReader(body);
-    return this.#send({ frame, kind: FRAME.write, responseKind: FRAME.writeReply, group, timeoutMs, decode });
+  #sendWrite(frame: Buffer, group: number, deadline: number): Promise<ResultReader> {
+    const timeoutMs = deadline - this.#clock.now();
+    return this.#send(frame, FRAME.write, FRAME.writeReply, group, timeoutMs, (body) => new ResultReader(body));
   }
 
-  #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
+  #send<T>(
+    frame: Uint8Array,
+    kind: number,
+    responseKind: number,
+    group: number,
+    timeoutMs: number,
+    decode: (body: Uint8Array) => T,
+  ): Promise<T> {
     // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
-    stampRequest(frame, kind, /* requestId */ 1, timeoutMs, group);
-    const send = (requester: Requester): void => this.#service.handle(frame, requester);
-    return responseTo(send, responseKind, (body) => decode(copySlice(body, 0, body.length)));
+    stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
+    const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
+    return responseTo((requester) => this.#service.handle(frame, requester), responseKind, decodeCopy);
   }
 }
 
 /** The encoding is deterministic, so a retried write produces identical bytes. */
 function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffer {
   const commands = new CommandBuffer();
-  const commandCount = operations.length + when.length;
-  // Several commands become the sub-commands of one transaction command, which then carries the flags.
-  if (commandCount > 1) commands.add(COMMAND.transact, flags, commandCount, /* key */ EMPTY);
-  for (const condition of when) addCondition(commands, condition);
-  for (const operation of operations) addOperation(commands, operation, commandCount > 1 ? 0 : flags);
+  const list = [...when.map(conditionCommand), ...operations.map(operationCommand)];
+  // Several commands become the sub-commands of one transaction command. The first command carries the flags.
+  if (list.length > 1) list.unshift(transactCommand(list.length));
+  for (const [i, { kind, parts, key, value, number }] of list.entries())
+    commands.add(kind, i === 0 ? flags : 0, parts, key, value, number);
   const headerCount = commands.headerCount;
   const frame = allocateWriteFrame(headerCount, commands.dataBytes);
   commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
   commands.copyData(frame, writeFrameDataOffset(headerCount), 0, commands.dataBytes);
   return frame;
-}
-
-function addCondition(commands: CommandBuffer, condition: Condition): void {
-  const { key } = condition;
-  // The two zeros are the command's flags and its number of sub-commands.
-  if ('revision' in condition) commands.add(COMMAND.revisionIs, 0, 0, key, EMPTY, condition.revision);
-  else if ('value' in condition) commands.add(COMMAND.valueIs, 0, 0, key, condition.value);
-  else commands.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
-}
-
-function addOperation(commands: CommandBuffer, operation: Operation, flags: number): void {
-  const { kind, key, value, number } = operationCommand(operation);
-  commands.add(kind, flags, /* subCommandCount */ 0, key, value, number);
 }
 
 function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteResult {

@@ -3,10 +3,10 @@
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, KeyValue, Operation } from '../../client/key-value.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs, type WriterSelector } from './request-context.js';
-import { conditionFailed, type HttpWrite } from './writes.js';
+import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
@@ -23,23 +23,20 @@ const NUMBER_BYTES_MAX = 1_024;
  *
  * @throws ERAFT_BAD_REQUEST; ERAFT_OVERLOADED if the server is busy and the key's shard has no leader.
  */
-function parseKeyAndQuery(
-  context: RequestContext,
-  allowedParameters: readonly string[],
-): { key: Uint8Array; query: Query } {
-  const { request } = context;
+function parseKeyAndQuery(exchange: Exchange, allowedParameters: readonly string[]): { key: Uint8Array; query: Query } {
+  const { request } = exchange;
   const pathKey =
     request.path === KEY_QUERY_PATH ? undefined : percentDecode(request.path.slice(KEY_PATH.length), 'key');
   const query = new Query(request.query, pathKey === undefined ? ['key', ...allowedParameters] : allowedParameters);
   const key = pathKey ?? query.bytes('key');
   if (key === undefined) throw badRequest('the key is missing; use /v1/kv?key=… or /v1/kv/…');
-  context.rejectIfBusyAndLeaderless(key);
+  exchange.rejectIfBusyAndLeaderless(key);
   return { key, query };
 }
 
-export async function getKey(context: RequestContext, kv: KeyValue): Promise<HttpResponse> {
-  const { request, signal } = context;
-  const { key, query } = parseKeyAndQuery(context, ['consistency', 'minRevision', 'timeout']);
+export async function getKey(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+  const { request, signal } = exchange;
+  const { key, query } = parseKeyAndQuery(exchange, ['consistency', 'minRevision', 'timeout']);
   const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
   const entry = await kv.getEntry(key, {
     consistency: query.consistency(),
@@ -55,32 +52,28 @@ export async function getKey(context: RequestContext, kv: KeyValue): Promise<Htt
   return { status: 200, headers, body: entry.value };
 }
 
-export async function putKey(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(context, ['ttlMs', 'timeout']);
-  const operations = [{ put: key, value: context.body, ttlMs: parseTtl(query) }];
-  return write(context, selectWriter, query, { operations, when: parseConditions(context, key) });
+export async function putKey(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+  const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'timeout']);
+  const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query) }];
+  return write(exchange, selectWriter, query, { operations, when: parseConditions(exchange, key) });
 }
 
-export async function deleteKey(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(context, ['timeout']);
-  return write(context, selectWriter, query, { operations: [{ delete: key }], when: parseConditions(context, key) });
+export async function deleteKey(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+  const { key, query } = parseKeyAndQuery(exchange, ['timeout']);
+  return write(exchange, selectWriter, query, { operations: [{ delete: key }], when: parseConditions(exchange, key) });
 }
 
-export async function postKey(
-  context: RequestContext,
-  kv: KeyValue,
-  selectWriter: WriterSelector,
-): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(context, ['op', 'ttlMs', 'timeout']);
-  if (parseConditions(context, key).length > 0)
+export async function postKey(exchange: Exchange, kv: KeyValue, selectWriter: WriterSelector): Promise<HttpResponse> {
+  const { key, query } = parseKeyAndQuery(exchange, ['op', 'ttlMs', 'timeout']);
+  if (parseConditions(exchange, key).length > 0)
     throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE');
-  if (query.text('op') === 'touch') return touch(context, kv, query, key);
-  return write(context, selectWriter, query, { operations: [parseOperation(query, key, context.body)], when: [] });
+  if (query.text('op') === 'touch') return touch(exchange, kv, query, key);
+  return write(exchange, selectWriter, query, { operations: [parseOperation(query, key, exchange.body)], when: [] });
 }
 
 /** Sets or clears a key's TTL. That is safe to repeat, so it needs no Idempotency-Key. */
 async function touch(
-  { request, signal }: RequestContext,
+  { request, signal }: Exchange,
   kv: KeyValue,
   query: Query,
   key: Uint8Array,
@@ -119,7 +112,7 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
  * Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision, a number that
  * grows with each write.
  */
-function parseConditions({ request }: RequestContext, key: Uint8Array): Condition[] {
+function parseConditions({ request }: Exchange, key: Uint8Array): Condition[] {
   const ifMatch = request.header('if-match');
   const ifNoneMatch = request.header('if-none-match');
   const when: Condition[] = [];
@@ -132,17 +125,17 @@ function parseConditions({ request }: RequestContext, key: Uint8Array): Conditio
 }
 
 async function write(
-  context: RequestContext,
+  exchange: Exchange,
   selectWriter: WriterSelector,
   query: Query,
   httpWrite: HttpWrite,
 ): Promise<HttpResponse> {
   // If the request has an Idempotency-Key header, this writer applies a retried write only once.
-  const writer = selectWriter(context.request);
-  const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
+  const writer = selectWriter(exchange.request);
+  const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   // An append copies the whole value.
-  if (writeResult.length !== undefined) context.caller.chargeWorkToQuota(writeResult.length);
+  if (writeResult.length !== undefined) exchange.caller.chargeWorkToQuota(writeResult.length);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });
 }

@@ -3,11 +3,11 @@ import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster } from '../../client/admin/cluster.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
-export async function listNodes({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
+export async function listNodes({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await cluster.nodes({ timeoutMs, signal }));
 }
@@ -21,7 +21,7 @@ export async function listNodes({ request, signal }: RequestContext, cluster: Cl
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeNodes({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
+export async function changeNodes({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'force', 'timeout']);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };

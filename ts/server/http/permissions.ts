@@ -2,16 +2,15 @@
 import { operationCommand } from '../../client/options.js';
 import { BOUNDS, resolveRange } from '../../client/range.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
+import type { BackendRequest } from '../backends/backend.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './parse.js';
-import type { RequestContext } from './request-context.js';
 import { parseTransaction } from './transact.js';
 
+type RequestWithBody = { readonly request: BackendRequest; readonly body: Uint8Array };
+
 /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_TOO_LARGE */
-export function requiredHttpPermissions({
-  request,
-  body,
-}: Pick<RequestContext, 'request' | 'body'>): readonly Permission[] {
+export function requiredHttpPermissions({ request, body }: RequestWithBody): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
   // Allow every parameter name that is present. The endpoint's handler rejects unknown ones later.

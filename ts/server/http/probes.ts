@@ -2,26 +2,26 @@
 // /v1/trend (recent metric samples) is subject to the server's limit on concurrent requests.
 
 import type { TrendPoint } from '../../doctor/trend.js';
-import type { ServedService } from '../node-interface.js';
+import type { NodeView } from '../node-interface.js';
+import type { Exchange } from './exchange.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
-import type { RequestContext } from './request-context.js';
 
 /**
- * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `service` is undefined while the
+ * The liveness probe. A node is unhealthy only if it has stopped after a fatal error. `node` is undefined while the
  * node is still recovering its data at startup, which counts as healthy.
  */
-export function health(service: ServedService | undefined): HttpResponse {
-  const role = service?.status().role;
+export function health(node: NodeView | undefined): HttpResponse {
+  const role = node?.status().role;
   return role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
 /** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
-export function ready(service: ServedService): HttpResponse {
-  const { role } = service.status();
+export function ready(node: NodeView): HttpResponse {
+  const { role } = node.status();
   // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
-  const { id: metaLeaderId } = service.leader;
-  const reason = service.notReadyReason;
+  const { id: metaLeaderId } = node.leader;
+  const reason = node.notReadyReason;
   const isReady = reason === undefined;
   return jsonResponse(
     isReady ? 200 : 503,
@@ -34,16 +34,16 @@ export function metricsResponse(body: string): HttpResponse {
   return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
 }
 
-export async function status({ request }: RequestContext, service: ServedService): Promise<HttpResponse> {
+export async function status({ request }: Exchange, node: NodeView): Promise<HttpResponse> {
   new Query(request.query, []); // rejects any query parameter
-  return jsonResponse(200, await service.clusterStatus());
+  return jsonResponse(200, await node.clusterStatus());
 }
 
 /**
  * Returns the recent metric samples that the web console charts. The query parameter `after`, a time in milliseconds,
  * selects only newer ones.
  */
-export function trend({ request }: RequestContext, points: readonly TrendPoint[]): HttpResponse {
+export function trend({ request }: Exchange, points: readonly TrendPoint[]): HttpResponse {
   const afterMs = new Query(request.query, ['after']).integer('after', 0, Number.MAX_SAFE_INTEGER) ?? 0;
   return jsonResponse(
     200,

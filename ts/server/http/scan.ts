@@ -1,9 +1,9 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 import type { KeyValue, ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
+import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [
@@ -28,13 +28,13 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  *
  * @returns The response for the caller to send, or undefined if it has already been streamed.
  */
-export async function scan(context: RequestContext, kv: KeyValue): Promise<HttpResponse | undefined> {
-  const { request, response, signal } = context;
+export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpResponse | undefined> {
+  const { request, response, signal } = exchange;
   const options = parseScanOptions(new Query(request.query, PARAMETERS));
-  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
   // at the range's lower bound is checked. '' is the start of the key space.
-  context.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
+  exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
   let hasSentHeaders = false;
   try {
     for await (const page of kv.scan({ ...options, signal }).pages()) {
@@ -44,10 +44,10 @@ export async function scan(context: RequestContext, kv: KeyValue): Promise<HttpR
       for (const { key, value, revision } of page) {
         lines += `${JSON.stringify(jsonEntry({ key, value: options.keysOnly ? undefined : value, revision }))}\n`;
         if (lines.length < CHUNK_CHARS) continue;
-        await writeChunk(context, lines);
+        await exchange.writeChunk(lines);
         lines = '';
       }
-      if (lines !== '') await writeChunk(context, lines);
+      if (lines !== '') await exchange.writeChunk(lines);
       if (response.aborted) return undefined;
     }
   } catch (error) {

@@ -7,15 +7,15 @@ import { configurationJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query, requireIntegerInRange } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 /**
  * Returns the `Configuration`, which is the placement of all shards and not a Raft configuration. Its versions are
  * numbered, and the `at` parameter selects an earlier version.
  */
-export async function listShards({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
+export async function listShards({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
   return configurationResponse(await cluster.shards({ at, timeoutMs: requestTimeoutMs(query), signal }));
@@ -34,7 +34,7 @@ export async function listShards({ request, signal }: RequestContext, cluster: C
  *
  * `force` confirms a change that reduces fault tolerance.
  */
-export async function changeShards({ request, signal }: RequestContext, cluster: Cluster): Promise<HttpResponse> {
+export async function changeShards({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, [
     'op',
     'id',

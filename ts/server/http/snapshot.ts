@@ -2,29 +2,20 @@
 
 import type { Clock } from '../../base/clock.js';
 import type { KeyValue } from '../../client/key-value.js';
-import type { ServedService } from '../node-interface.js';
+import type { ServedSnapshots } from '../node-interface.js';
+import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
-
-/** The response body of `POST /v1/snapshot`. */
-export interface SnapshotInfo {
-  readonly id: string;
-  readonly index: number;
-  readonly term: number;
-  readonly bytes: number;
-}
 
 /** An arbitrary key (one zero byte). Reading it confirms that a leader is available. */
 const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
-export async function createSnapshot({ request }: RequestContext, service: ServedService): Promise<HttpResponse> {
+export async function createSnapshot({ request }: Exchange, snapshots: ServedSnapshots): Promise<HttpResponse> {
   new Query(request.query, []); // The list of allowed parameters is empty, so this throws if the request has any.
   // `compact` creates a snapshot at the applied index, and then discards the log up to that index.
-  const { id, index, term, bytes } = await service.snapshots.compact();
-  const info: SnapshotInfo = { id, index, term, bytes };
-  return jsonResponse(200, info);
+  const { id, index, term, bytes } = await snapshots.compact();
+  return jsonResponse(200, { id, index, term, bytes });
 }
 
 /**
@@ -34,22 +25,22 @@ export async function createSnapshot({ request }: RequestContext, service: Serve
  * A failure after the headers were sent aborts the connection, so a response that ends normally is a complete backup.
  */
 export async function streamSnapshot(
-  context: RequestContext,
+  exchange: Exchange,
   kv: KeyValue,
-  service: ServedService,
+  backup: (shouldWait: () => boolean) => AsyncIterable<Uint8Array>,
   clock: Clock,
 ): Promise<HttpResponse | undefined> {
-  const { request, response, signal } = context;
+  const { request, response, signal } = exchange;
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   // Without a leader, this read fails before the headers are sent, so the client gets a proper error status.
   await kv.get(PROBE_KEY, { timeoutMs, signal });
-  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // If a shard has no leader, `backup` waits for one as long as the callback returns true. The timeout restarts after
   // each chunk.
   let deadline = clock.now() + timeoutMs;
-  for await (const bytes of service.backup(() => !signal.aborted && clock.now() < deadline)) {
+  for await (const bytes of backup(() => !signal.aborted && clock.now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);
-    await writeChunk(context, bytes);
+    await exchange.writeChunk(bytes);
     if (response.aborted) return undefined;
     deadline = clock.now() + timeoutMs;
   }

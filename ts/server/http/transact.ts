@@ -1,35 +1,29 @@
 // POST /v1/transact: applies several operations atomically if all conditions hold.
 
-import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
+import { operationCommand } from '../../client/options.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs, type WriterSelector } from './request-context.js';
-import { conditionFailed, type HttpWrite } from './writes.js';
+import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
 
-export async function transact(context: RequestContext, selectWriter: WriterSelector): Promise<HttpResponse> {
-  const query = new Query(context.request.query, ['timeout']);
-  if (context.request.header('if-match') !== '' || context.request.header('if-none-match') !== '')
+export async function transact(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
+  const query = new Query(exchange.request.query, ['timeout']);
+  if (exchange.request.header('if-match') !== '' || exchange.request.header('if-none-match') !== '')
     throw badRequest(
       'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
     );
   // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
-  const writer = selectWriter(context.request);
-  const write = parseTransaction(context.body);
+  const writer = selectWriter(exchange.request);
+  const write = parseTransaction(exchange.body);
   // When the server is busy, rejects a request that would have to wait for an election. Only the first operation's
   // shard is checked, even if the transaction spans several shards.
-  for (const operation of write.operations.slice(0, 1)) context.rejectIfBusyAndLeaderless(operationKey(operation));
-  const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: context.signal });
+  for (const operation of write.operations.slice(0, 1))
+    exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
+  const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision });
-}
-
-/** An operation's key is the value of the field that names its kind, as in `{ put: key, value }`. */
-function operationKey(operation: Operation): Bytes {
-  if ('put' in operation) return operation.put;
-  if ('append' in operation) return operation.append;
-  return 'delete' in operation ? operation.delete : operation.increment;
 }
 
 /** @throws ERAFT_BAD_REQUEST with the JSON path of the invalid field. */

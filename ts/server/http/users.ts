@@ -1,14 +1,13 @@
 // /v1/users and /v1/whoami: manages users and their tokens, and identifies the caller.
 
 import type { Users } from '../../client/admin/users.js';
-import { KeyValueClient } from '../../client/key-value-client.js';
+import type { KeyValueClient } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
-import type { ServerEnvironment } from '../environment.js';
-import type { ServedService } from '../node-interface.js';
+import type { FrameHandler } from '../node-interface.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs } from './request-context.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
 /**
@@ -20,13 +19,13 @@ const PARAMETERS_BY_OP = new Map([
   ['revoke', ['id']],
 ]);
 
-export function whoami({ request, caller }: RequestContext): HttpResponse {
+export function whoami({ request, caller }: Exchange): HttpResponse {
   // Constructed only for validation: it throws on any query parameter, because none is allowed.
   new Query(request.query, []);
   return jsonResponse(200, caller.whoami, NO_STORE_HEADERS);
 }
 
-export async function listUsers({ request, signal }: RequestContext, users: Users): Promise<HttpResponse> {
+export async function listUsers({ request, signal }: Exchange, users: Users): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await users.list({ timeoutMs, signal }), NO_STORE_HEADERS);
 }
@@ -37,22 +36,22 @@ export async function listUsers({ request, signal }: RequestContext, users: User
  * change.
  */
 export async function changeUsers(
-  context: RequestContext,
-  service: ServedService,
-  environment: ServerEnvironment,
+  exchange: Exchange,
+  service: FrameHandler,
+  openClient: (transport: LocalTransport) => KeyValueClient,
 ): Promise<HttpResponse> {
-  const { caller } = context;
+  const { caller } = exchange;
   const transport = new LocalTransport({
     get isStopped() {
-      return service.isStopped;
+      return service.isStopped === true;
     },
     handle: (frame, requester) => service.handle(frame, Object.assign(requester, { caller })),
   });
-  await using callerKv = new KeyValueClient({ ...environment, transport });
-  return await applyUserChange(callerKv.users, context);
+  await using callerKv = openClient(transport);
+  return await applyUserChange(callerKv.users, exchange);
 }
 
-async function applyUserChange(users: Users, { request, body, signal }: RequestContext): Promise<HttpResponse> {
+async function applyUserChange(users: Users, { request, body, signal }: Exchange): Promise<HttpResponse> {
   const op = new URLSearchParams(request.query).get('op') ?? '';
   const query = new Query(request.query, ['op', 'name', 'timeout', ...(PARAMETERS_BY_OP.get(op) ?? [])]);
   const options = { timeoutMs: requestTimeoutMs(query), signal };

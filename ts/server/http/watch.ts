@@ -10,10 +10,10 @@ import { BOUNDS } from '../../client/range.js';
 import { changeToJson } from '../../client/watch/change-json.js';
 import { countCursorShards } from '../../client/watch/cursor.js';
 import type { BackendRequest } from '../backends/backend.js';
-import type { ServedService } from '../node-interface.js';
+import type { NodeView } from '../node-interface.js';
+import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { errorResponse, type HttpResponse } from './problem.js';
-import { type RequestContext, requestTimeoutMs, sendHeadersOnly, writeChunk } from './request-context.js';
 
 /** The query parameters that select the keys: `key`, `prefix`, `gte`, `gt`, `lt` and `lte`. */
 const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
@@ -30,30 +30,29 @@ const RETRY_FIELD = 'retry: 500\n';
 
 /** Writes the stream directly to the response, and then returns undefined. */
 export async function watch(
-  context: RequestContext,
+  exchange: Exchange,
   kv: KeyValue,
-  service: ServedService,
+  node: NodeView,
   clock: Clock,
+  closing: AbortSignal,
 ): Promise<HttpResponse | undefined> {
-  const { request, response, caller } = context;
-  const options = parseWatchOptions(context, service.shardCount);
-  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  const { request, response, caller } = exchange;
+  const options = parseWatchOptions(exchange, node.shardCount);
+  if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // `caller` tracks the authenticated user's quota for this request. Count one watch against it until the request ends.
   const rejection = caller.checkWatchLimit(1);
   if (rejection !== undefined) throw rejection;
   caller.setWatchCount(1);
   const watchAbort = new AbortController();
   // Stop when the client disconnects (`signal`) or the server shuts down (`closing`).
-  const abortListenerRemovers = [context.signal, context.closing].map((signal) =>
-    onAbort(signal, () => watchAbort.abort()),
-  );
+  const abortListenerRemovers = [exchange.signal, closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
   let isWaitingForChanges = false;
   const keepAlive = (): void => {
     keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
     if (!isWaitingForChanges) return;
     // A node that knows no leader (id 0) may be partitioned, and one that is not ready may have been removed. End the
     // stream so that the client reconnects, possibly to another node.
-    if (service.leader.id === 0 || service.notReadyReason !== undefined) watchAbort.abort();
+    if (node.leader.id === 0 || node.notReadyReason !== undefined) watchAbort.abort();
     else response.write(':\n\n'); // an empty comment, as a keep-alive
   };
   let keepaliveTimer = clock.after(KEEPALIVE_INTERVAL_MS, keepAlive);
@@ -62,7 +61,7 @@ export async function watch(
       const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
       isWaitingForChanges = false;
-      await writeChunk(context, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
+      await exchange.writeChunk(`${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
       if (response.aborted) break;
       isWaitingForChanges = true;
     }
@@ -97,7 +96,7 @@ function problemEvent({ body }: HttpResponse): string {
  * Reads the options from the request. The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for
  * a header), or the query string.
  */
-function parseWatchOptions({ request, body }: RequestContext, shardCount: number): WatchOptions {
+function parseWatchOptions({ request, body }: Exchange, shardCount: number): WatchOptions {
   const query = new Query(request.query, [...RANGE_PARAMETERS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
   // The watch sends one request per shard in the cursor, and retries it indefinitely if the shard does not exist. So

@@ -2,6 +2,7 @@
 // idempotent-writer.ts handles requests that have one.
 import { type JsonBytes, toJsonBytes } from '../../base/bytes.js';
 import type { CallOptions, Condition, KeyValue, Operation } from '../../client/key-value.js';
+import type { BackendRequest } from '../backends/backend.js';
 import { HttpProblem } from './problem.js';
 
 /** A single operation or a transaction. */
@@ -39,7 +40,14 @@ export type HttpWriteResult =
   | ({ readonly ok: true } & WriteSuccess)
   | { readonly ok: false; readonly failed: readonly FailedCondition[] };
 
-export type Writer = (write: HttpWrite, options: CallOptions) => Promise<HttpWriteResult>;
+export type Writer = (write: HttpWrite, options: CallOptions & { timeoutMs: number }) => Promise<HttpWriteResult>;
+
+/**
+ * Returns a writer that deduplicates by the request's Idempotency-Key, or the plain writer if that header is absent.
+ *
+ * @throws ERAFT_BAD_REQUEST if the header is malformed.
+ */
+export type WriterSelector = (request: BackendRequest) => Writer;
 
 /** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {

@@ -3,6 +3,7 @@
 // logs. Subscribers therefore receive each message once and in order, even across leader changes.
 
 import { equalBytes } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Logger } from '../../base/logger.js';
 import type { RawChange } from '../../client/watch/change-log.js';
@@ -11,11 +12,12 @@ import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { ChangeFeed } from './change-feed.js';
+import type { StatusSource } from './discovery.js';
 import { literalPrefix, matchesGlob } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
 import { bulk, push, type Reply, throwRedisError } from './replies.js';
-import type { RedisService, RedisStats } from './service.js';
+import type { RedisStats } from './stats.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
@@ -81,7 +83,15 @@ export class Broker {
     pattern: new KeyedMap<string, Subscribers>(),
   };
 
-  constructor(service: RedisService, store: RedisStore, stats: RedisStats, timeSlicer: TimeSlicer, logger: Logger) {
+  constructor(
+    service: StatusSource,
+    store: RedisStore,
+    stats: RedisStats,
+    timeSlicer: TimeSlicer,
+    logger: Logger,
+    clock: Clock,
+    random: Random | undefined,
+  ) {
     this.#timeSlicer = timeSlicer;
     this.#store = store;
     this.#stats = stats;
@@ -96,12 +106,8 @@ export class Broker {
       onChange: (change) => this.#onKeyChange(change),
       onGap: (error) => this.#onFeedGap(this.#keyChangeFeed, error),
     });
-    this.numsub = new ClusterNumsub(
-      service,
-      store,
-      this.#messageFeed,
-      (channel) => this.#subscribers.channel.get(channel)?.size ?? 0,
-    );
+    const countLocal = (channel: string): number => this.#subscribers.channel.get(channel)?.size ?? 0;
+    this.numsub = new ClusterNumsub(service, store, this.#messageFeed, countLocal, clock, random);
   }
 
   get hasSubscribers(): boolean {

@@ -35,6 +35,8 @@ export interface Command {
   readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
   /** Executes the command in this server's code instead of the state machine. It may call the key-value store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
+  /** Replaces `run` for a read that is pipelined between writes, and is therefore ordered as a write. */
+  readonly runAsWrite?: (session: Session, args: Args) => ReplyOrPromise;
   /** The behaviour between MULTI and EXEC: run at once, or fail. By default the command is queued. */
   readonly inMulti?: 'runs' | 'refused';
 }

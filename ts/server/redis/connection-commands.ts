@@ -20,8 +20,8 @@ import {
   toByteString,
 } from './replies.js';
 import type { Args } from './request-reader.js';
-import type { RedisService, RedisStats } from './service.js';
 import type { Session } from './session.js';
+import type { RedisStats } from './stats.js';
 
 /** The version reported to clients, which use it to decide which commands they can send. */
 const REDIS_VERSION = '7.2.0';
@@ -255,14 +255,15 @@ export const TRANSACTION_COMMANDS: Commands = {
 
 /** The commands that inspect or configure the whole server. `sessions` lists those of the open connections. */
 export function serverCommands(
-  service: RedisService,
+  nodeId: number,
+  unixMs: () => number,
   stats: RedisStats,
   events: KeyspaceEvents,
   sessions: () => Session[],
 ): Commands {
   return {
-    time: { arity: 1, run: ({ store }) => time(service.unixMs() ?? store.unixMs()) },
-    info: { arity: -1, run: (session, args) => info(session, args, stats, service.nodeId) },
+    time: { arity: 1, run: () => time(unixMs()) },
+    info: { arity: -1, run: (session, args) => info(session, args, stats, nodeId) },
     'client|list': {
       arity: 2,
       permissions: () => [OBSERVE],

@@ -17,8 +17,8 @@ import type { OrderingClass } from './command.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
 import { estimateMemoryBytes, RequestReader } from './request-reader.js';
-import type { RedisStats } from './service.js';
 import type { Session, SessionConnection } from './session.js';
+import type { RedisStats } from './stats.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
@@ -60,7 +60,6 @@ export class RedisConnection implements SessionConnection {
   readonly certificateName: string | undefined;
   /** The memory that this connection's requests, replies and subscriptions use. */
   memoryBytes = 0;
-  isClosed = false;
   readonly #socket: Socket;
   readonly #dispatcher: Dispatcher;
   readonly #timeSlicer: TimeSlicer;
@@ -83,12 +82,14 @@ export class RedisConnection implements SessionConnection {
   /** The memory of `#reader` that is already included in `memoryBytes`. */
   #readerBytes = 0;
   /**
-   * The text to send after the last reply: a protocol error, or else an empty string. Setting it stops the reading of
-   * requests, but commands that are already queued still run (compare `#isEnding`).
+   * Only moves forward, and may skip states:
+   * - `open`: requests are read and run.
+   * - `draining`: the input has ended or is malformed. The queued commands still run.
+   * - `ending`: no more commands are started. The socket closes after the pending replies.
    */
-  #finalReply: Reply | undefined;
-  /** True once no more commands are started. The connection closes after the pending replies. */
-  #isEnding = false;
+  #state: 'open' | 'draining' | 'ending' | 'closed' = 'open';
+  /** Sent after the last reply. */
+  #protocolError: Reply | undefined;
   #isPumpScheduled = false;
   #isWaitingForFairShare = false;
   /** The `onClose` callback of each `pause` that is in effect. */
@@ -110,11 +111,19 @@ export class RedisConnection implements SessionConnection {
     this.session = openSession(this);
     socket.on('data', (chunk) => {
       this.session.onBytesReceived(chunk.length);
-      if (this.#finalReply === undefined) this.#reader.append(chunk);
+      if (this.#state === 'open') this.#reader.append(chunk);
       this.#pump();
     });
     socket.on('end', () => this.#schedulePump());
     socket.on('close', () => this.destroy());
+  }
+
+  get isClosed(): boolean {
+    return this.#state === 'closed';
+  }
+
+  get #isEnding(): boolean {
+    return this.#state === 'ending' || this.#state === 'closed';
   }
 
   /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
@@ -148,8 +157,7 @@ export class RedisConnection implements SessionConnection {
   /** Closes the connection after replying to the commands in flight. */
   end(): void {
     if (this.#isEnding) return;
-    this.#isEnding = true;
-    this.#finalReply ??= '';
+    this.#state = 'ending';
     this.#destroyAfter(CLOSE_TIMEOUT_MS);
     this.#schedulePump();
   }
@@ -167,8 +175,7 @@ export class RedisConnection implements SessionConnection {
   destroy(): void {
     if (this.isClosed) return;
     this.trackMemory(-this.memoryBytes);
-    this.isClosed = true;
-    this.#isEnding = true;
+    this.#state = 'closed';
     this.session.close();
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
@@ -204,11 +211,11 @@ export class RedisConnection implements SessionConnection {
     if (needsAnotherSlice) this.#timeSlicer.defer(this.#pump);
     if (isParsingPaused) this.#socket.pause();
     else this.#socket.resume();
-    const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
+    const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0 || this.#unflushedBytes > 0 || this.isClosed) return;
-    this.#isEnding = true;
+    this.#state = 'ending';
     this.#destroyAfter(LINGER_MS);
-    this.#socket.end(this.#finalReply ?? '', 'latin1');
+    this.#socket.end(this.#protocolError ?? '', 'latin1');
   };
 
   /**
@@ -217,7 +224,7 @@ export class RedisConnection implements SessionConnection {
    */
   #parseRequests(): boolean {
     try {
-      while (this.#finalReply === undefined) {
+      while (this.#state === 'open') {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
         if (this.#reader.memoryBytes > 0 && this.#timeSlicer.isExhausted) return true;
         const args = this.#reader.next();
@@ -227,9 +234,10 @@ export class RedisConnection implements SessionConnection {
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
         this.#trackRequestBytes(estimateMemoryBytes(args));
       }
-      if (this.#socket.readableEnded) this.#finalReply ??= '';
+      if (this.#socket.readableEnded && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
-      this.#finalReply = this.#errorToReply(error);
+      this.#protocolError = this.#errorToReply(error);
+      if (this.#state === 'open') this.#state = 'draining';
     } finally {
       this.trackMemory(this.#reader.memoryBytes - this.#readerBytes);
       this.#readerBytes = this.#reader.memoryBytes;
@@ -342,7 +350,7 @@ export class RedisConnection implements SessionConnection {
       const wasPaused = this.#unflushedBytes >= UNFLUSHED_PAUSE_BYTES;
       this.#unflushedBytes -= bytes;
       this.trackMemory(-bytes);
-      if (wasPaused || this.#finalReply !== undefined) this.#schedulePump();
+      if (wasPaused || this.#state !== 'open') this.#schedulePump();
     });
   }
 

@@ -1,9 +1,15 @@
 // Finds the cluster's Redis listeners. Each node includes its Redis address in its status.
+
+import type { ClusterStatus } from '../../kv/status/status.js';
 import { type HostPort, tryParseHostPort } from '../../transport/address.js';
-import type { RedisService } from './service.js';
 
 /** Short, because Redis clients use short timeouts for Sentinel requests. */
 const STATUS_TIMEOUT_MS = 500;
+
+export interface StatusSource {
+  readonly nodeId: number;
+  clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
+}
 
 export interface RedisStatusFields {
   /** The address that the node advertises to Redis clients. */
@@ -21,7 +27,7 @@ export interface RedisNode extends HostPort {
 }
 
 /** Returns the nodes that have a Redis listener and respond in time, including this one. */
-export async function discoverRedisNodes(service: RedisService): Promise<RedisNode[]> {
+export async function discoverRedisNodes(service: StatusSource): Promise<RedisNode[]> {
   const { nodes, leader } = await service.clusterStatus(STATUS_TIMEOUT_MS);
   return nodes.flatMap(({ id: nodeId, redisAddress, hasRedisSubscribers, leader: knownLeader }) => {
     const address = tryParseHostPort(String(redisAddress));

@@ -2,7 +2,6 @@
 import { EraftError } from '../../base/errors.js';
 import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
-import { GET_COMMAND, getThroughLog } from './key-commands.js';
 import {
   catchToReply,
   lowerCaseArg,
@@ -13,8 +12,8 @@ import {
   toByteString,
 } from './replies.js';
 import { type Args, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
-import type { RedisService } from './service.js';
 import type { Session } from './session.js';
+import type { RedisStore } from './store.js';
 
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /**
@@ -44,12 +43,14 @@ export class Dispatcher {
   readonly #commands: ReadonlyMap<string, Command>;
   /** The commands that have subcommands, such as `client`. `#commands` has these under names such as `client|id`. */
   readonly #withSubcommands: ReadonlySet<string>;
-  readonly #service: RedisService;
+  readonly #store: RedisStore;
+  readonly #shardCount: () => number;
 
-  constructor(commands: Commands, service: RedisService) {
+  constructor(commands: Commands, store: RedisStore, shardCount: () => number) {
     this.#commands = new Map(Object.entries(commands));
     this.#withSubcommands = new Set(Object.keys(commands).flatMap((name) => name.split('|').slice(0, -1)));
-    this.#service = service;
+    this.#store = store;
+    this.#shardCount = shardCount;
   }
 
   /** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
@@ -68,7 +69,7 @@ export class Dispatcher {
    *   read it would stall the pipeline for two round trips.
    */
   orderingFor(
-    { transaction, store }: Session,
+    { transaction }: Session,
     { command }: ParsedCommand,
     isBetweenWrites: boolean,
   ): OrderingClass | undefined {
@@ -78,13 +79,13 @@ export class Dispatcher {
     if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
-    if (command.mayRetry && store.hasSeenUndeclaredKeys) return 'exclusive';
+    if (command.mayRetry && this.#store.hasSeenUndeclaredKeys) return 'exclusive';
     // Concurrent reads through the log keep their order only if there is a single log.
-    if (command === GET_COMMAND && isBetweenWrites && this.#service.shardCount <= 1) return 'write';
-    if ((command.isLogRead || transaction.isReadOnly) && this.#service.shardCount > 1) return 'exclusive';
+    if (command.runAsWrite && isBetweenWrites && this.#shardCount() <= 1) return 'write';
+    if ((command.isLogRead || transaction.isReadOnly) && this.#shardCount() > 1) return 'exclusive';
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
-    if (command.ordering === 'publish' && store.hasOneShard) return 'write';
+    if (command.ordering === 'publish' && this.#store.hasOneShard) return 'write';
     return command.ordering;
   }
 }
@@ -120,7 +121,7 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
 function execute(session: Session, command: Command, args: Args, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
   if (transaction.isOpen && command.inMulti !== 'runs') return queue(session, command, args);
-  if (command === GET_COMMAND && ordering === 'write') return getThroughLog(session, args);
+  if (command.runAsWrite && ordering === 'write') return command.runAsWrite(session, args);
   // `run` executes from this node, and `replicated` builds a command for the Raft log. `run` is preferred, unless the
   // command names a key under WATCH: only the state machine can check that the key is unchanged.
   const { run, replicated } = command;

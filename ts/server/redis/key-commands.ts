@@ -19,7 +19,7 @@ import {
 } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { isValidKey } from './store.js';
+import { isValidKey, type RedisStore } from './store.js';
 
 /** The size limit of replies such as those of MGET and KEYS. */
 const REPLY_BYTES_MAX = 64 * MiB;
@@ -83,14 +83,12 @@ function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: bool
 const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
   value === undefined ? nil(resp3) : bulk(toByteString(value));
 
-export const GET_COMMAND = singleKeyReadCommand(valueReply);
-
 /**
  * Sends a GET that is pipelined between writes through the Raft log, so that it keeps its position among them. If the
  * value did not fit into the response, reads the key again, and accepts the value only if its revision (the sequence
  * number of its last write) precedes the GET's.
  */
-export async function getThroughLog({ store, resp3 }: Session, args: Args): Promise<Reply> {
+async function getThroughLog(store: RedisStore, { resp3 }: Session, args: Args): Promise<Reply> {
   // If it is unknown whether the GET was executed, `result` is undefined. A GET changes nothing, so the client is then
   // told to try again.
   const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
@@ -103,10 +101,10 @@ export async function getThroughLog({ store, resp3 }: Session, args: Args): Prom
   return throwRedisError('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
 }
 
-function set(session: Session, args: Args): ReplyOrPromise {
+function set(store: RedisStore, session: Session, args: Args): ReplyOrPromise {
   const [key, value] = [argAt(args, 1), argAt(args, 2)];
   const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
-  return isPlain ? session.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
+  return isPlain ? store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
 }
 
 /**
@@ -173,8 +171,8 @@ async function del(session: Session, args: Args): Promise<Reply> {
   return integer(count);
 }
 
-export const KEY_COMMANDS: Commands = {
-  get: GET_COMMAND,
+export const keyCommands = (store: RedisStore): Commands => ({
+  get: { ...singleKeyReadCommand(valueReply), runAsWrite: (session, args) => getThroughLog(store, session, args) },
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
   type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
   mget: readCommand(-2, mget),
@@ -186,7 +184,7 @@ export const KEY_COMMANDS: Commands = {
   pttl: replicatedReadCommand(2),
   expiretime: replicatedReadCommand(2),
   pexpiretime: replicatedReadCommand(2),
-  set: { ...writeCommand(-3), run: set },
+  set: { ...writeCommand(-3), run: (session, args) => set(store, session, args) },
   setnx: writeCommand(3),
   setex: writeCommand(4),
   psetex: writeCommand(4),
@@ -213,4 +211,4 @@ export const KEY_COMMANDS: Commands = {
   expireat: writeCommand(-3),
   pexpireat: writeCommand(-3),
   persist: writeCommand(2),
-};
+});

@@ -24,6 +24,7 @@ import {
 } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
+import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
 
 const PAGE_BYTES = 32 * KiB;
@@ -33,7 +34,8 @@ const COUNT_MAX = 10_000;
 
 /** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
-  { store, connection, caller }: Session,
+  store: RedisStore,
+  { connection, caller }: Session,
   pattern: string,
   options: { gt?: Buffer; limit?: number } = {},
 ) {
@@ -53,10 +55,10 @@ async function filterMatches(timeSlicer: TimeSlicer, page: Uint8Array[], pattern
 }
 
 /** Implements KEYS. `withReplyAccounting` counts each key passed to `encodeValue` against the reply's memory limit. */
-function keys(session: Session, args: Args, timeSlicer: TimeSlicer): Promise<Reply> {
+function keys(store: RedisStore, session: Session, args: Args, timeSlicer: TimeSlicer): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const [pattern, found] = [toByteString(args[1]), [] as Reply[]];
-    for await (const page of scanKeyPages(session, pattern))
+    for await (const page of scanKeyPages(store, session, pattern))
       found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
     return array(found);
   });
@@ -91,7 +93,13 @@ function lastKeyOfCursor(cursors: LruCache, cursor: string): Buffer | undefined 
  * the last key. An unknown cursor is an error. Restarting the scan instead would never end if a load balancer sends the
  * calls to different nodes.
  */
-function scan(session: Session, args: Args, timeSlicer: TimeSlicer, cursors: LruCache): Promise<Reply> {
+function scan(
+  store: RedisStore,
+  session: Session,
+  args: Args,
+  timeSlicer: TimeSlicer,
+  cursors: LruCache,
+): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
@@ -99,7 +107,7 @@ function scan(session: Session, args: Args, timeSlicer: TimeSlicer, cursors: Lru
     // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
     // limit is reached.
     let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
-    for await (const page of scanKeyPages(session, pattern, { limit: remaining, ...(gt && { gt }) })) {
+    for await (const page of scanKeyPages(store, session, pattern, { limit: remaining, ...(gt && { gt }) })) {
       found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
       for (const key of page) {
         if (--remaining > 0) continue;
@@ -111,13 +119,13 @@ function scan(session: Session, args: Args, timeSlicer: TimeSlicer, cursors: Lru
   });
 }
 
-async function dbSize(session: Session): Promise<Reply> {
+async function dbSize(store: RedisStore, session: Session): Promise<Reply> {
   let count = 0;
-  for await (const page of scanKeyPages(session, '*')) count += page.length;
+  for await (const page of scanKeyPages(store, session, '*')) count += page.length;
   return integer(count);
 }
 
-async function flushDb({ store }: Session, args: Args): Promise<Reply> {
+async function flushDb(store: RedisStore, args: Args): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
@@ -148,25 +156,31 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 }
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
-const FLUSH: Command = { ...ALL_KEYS_COMMAND, arity: -1, permissions: requireWriteAll, isAudited: true, run: flushDb };
 
 /** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
-export function keyspaceCommands(timeSlicer: TimeSlicer): Commands {
+export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Commands {
+  const flush: Command = {
+    ...ALL_KEYS_COMMAND,
+    arity: -1,
+    permissions: requireWriteAll,
+    isAudited: true,
+    run: (_, args) => flushDb(store, args),
+  };
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
     keys: {
       ...patternCommand((args) => toByteString(args[1])),
       arity: 2,
-      run: (session, args) => keys(session, args, timeSlicer),
+      run: (session, args) => keys(store, session, args, timeSlicer),
     },
     scan: {
       ...patternCommand((args) => parseScanOptions(args).pattern),
       arity: -2,
-      run: (session, args) => scan(session, args, timeSlicer, cursors),
+      run: (session, args) => scan(store, session, args, timeSlicer, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: dbSize },
-    flushdb: FLUSH,
-    flushall: FLUSH,
+    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: (session) => dbSize(store, session) },
+    flushdb: flush,
+    flushall: flush,
   };
 }

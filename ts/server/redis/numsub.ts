@@ -3,11 +3,12 @@
 // pub/sub messages.
 
 import { fromLatin1 } from '../../base/bytes.js';
+import type { Clock, Random } from '../../base/clock.js';
 import { secretBytes } from '../../base/token.js';
 import type { ChangeFeed } from './change-feed.js';
+import type { StatusSource } from './discovery.js';
 import { discoverRedisNodes } from './discovery.js';
 import { throwRedisError } from './replies.js';
-import type { RedisService } from './service.js';
 import type { RedisStore } from './store.js';
 
 /**
@@ -21,8 +22,10 @@ const CHANNELS_MAX = 10_000;
 const TOO_MANY_CHANNELS = 'ERR too many channels; request fewer';
 
 export class ClusterNumsub {
-  readonly #service: RedisService;
+  readonly #service: StatusSource;
   readonly #store: RedisStore;
+  readonly #clock: Clock;
+  readonly #random: Random | undefined;
   readonly #feed: ChangeFeed;
   readonly #countLocal: (channel: string) => number;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
@@ -32,7 +35,16 @@ export class ClusterNumsub {
    *   and `release`.
    * @param countLocal - Returns the number of a channel's subscribers on this node.
    */
-  constructor(service: RedisService, store: RedisStore, feed: ChangeFeed, countLocal: (channel: string) => number) {
+  constructor(
+    service: StatusSource,
+    store: RedisStore,
+    feed: ChangeFeed,
+    countLocal: (channel: string) => number,
+    clock: Clock,
+    random: Random | undefined,
+  ) {
+    this.#clock = clock;
+    this.#random = random;
     this.#service = service;
     this.#store = store;
     this.#feed = feed;
@@ -47,7 +59,7 @@ export class ClusterNumsub {
     const pendingNodes = new Set(others.map(({ nodeId }) => nodeId));
     let sums = channels.map(this.#countLocal);
     if (pendingNodes.size === 0) return sums;
-    const id = secretBytes(16, this.#store.secretRandom).toString('hex');
+    const id = secretBytes(16, this.#random).toString('hex');
     let finish = (): void => undefined;
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
@@ -61,7 +73,7 @@ export class ClusterNumsub {
     try {
       await this.#feed.whenStarted();
       await this.#publish(['query', id, ...channels.map((channel) => fromLatin1(channel).toString('hex'))]);
-      const timer = this.#store.clock.after(RESPONSE_TIMEOUT_MS, finish);
+      const timer = this.#clock.after(RESPONSE_TIMEOUT_MS, finish);
       await finished;
       timer.cancel();
       return sums;

@@ -3,9 +3,9 @@
 // data.
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
+import type { StatusSource } from './discovery.js';
 import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
-import type { RedisService } from './service.js';
 
 /** Clients may ask for any master name. A change of the master is announced for at most this many names. */
 const MASTER_NAMES_MAX = 16;
@@ -24,7 +24,7 @@ interface Topology {
 }
 
 export class Sentinel {
-  readonly #service: RedisService;
+  readonly #service: StatusSource;
   readonly #broker: Broker;
   /** The name that SENTINEL MASTERS reports. */
   readonly #masterName: string;
@@ -34,7 +34,7 @@ export class Sentinel {
    */
   readonly #reportedMasters = new Map<string, RedisNode | undefined>();
 
-  constructor(service: RedisService, broker: Broker, masterName: string) {
+  constructor(service: StatusSource, broker: Broker, masterName: string) {
     this.#service = service;
     this.#broker = broker;
     this.#masterName = masterName;

@@ -9,7 +9,8 @@ import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import { LocalTransport } from '../../client/local-transport.js';
+import { type FrameService, LocalTransport } from '../../client/local-transport.js';
+import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
@@ -18,20 +19,18 @@ import { Broker } from './broker.js';
 import type { Commands } from './command.js';
 import { RedisConnection } from './connection.js';
 import { CONNECTION_COMMANDS, serverCommands, TRANSACTION_COMMANDS } from './connection-commands.js';
-import type { RedisStatusFields } from './discovery.js';
+import type { RedisStatusFields, StatusSource } from './discovery.js';
 import { Dispatcher } from './dispatch.js';
-import { KEY_COMMANDS } from './key-commands.js';
+import { keyCommands } from './key-commands.js';
 import { keyspaceCommands } from './keyspace-commands.js';
 import { pubsubCommands } from './pubsub.js';
 import { ScriptQueues } from './script-queue.js';
 import { scriptCommands } from './scripts.js';
 import { Sentinel, sentinelCommands } from './sentinel.js';
-import type { RedisService, RedisStats } from './service.js';
 import { Session, type SessionConnection } from './session.js';
+import { RedisStats } from './stats.js';
 import { RedisStore } from './store.js';
 import { TimeSlicer } from './time-slicer.js';
-
-export type { RedisService, RedisStats };
 
 const TCP_KEEP_ALIVE_MS = 60_000;
 /**
@@ -51,20 +50,32 @@ export interface RedisAddresses {
   readonly masterName?: string | undefined;
 }
 
-/** The sources of time and randomness, and the listening socket. The simulator replaces them. */
-export interface RedisEnvironment {
+/**
+ * The part of the node's key-value service that the Redis server uses. `FrameService` accepts encoded client requests.
+ */
+interface RedisService extends FrameService, StatusSource {
+  readonly access: AccessControl;
+  readonly shardCount: number;
+  /** `address` is where the node serves WebSocket and HTTP clients. */
+  status(): { readonly address: string };
+  /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
+  unixMs(): number | undefined;
+  /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
+  setExtraStatusFields(fields: () => object): void;
+  /** Returns a function that removes the listener. */
+  onLeaderChange(listener: () => void): () => void;
+}
+
+interface RedisServerOptions {
   /** The timers of this clock do not keep the process running. */
   readonly clock: Clock;
   /** Shows the same time as `clock`, but its timers keep the process running. */
   readonly keepAliveClock: Clock;
   /** The wall clock, in milliseconds since 1970. */
   readonly unixMs: () => number;
-  /** Absent outside of tests, because secrets must come from the operating system's secure generator. */
-  readonly random?: Random;
+  /** Undefined outside of tests, because secrets must come from the operating system's secure generator. */
+  readonly random: Random | undefined;
   readonly createTcpServer: (options: ServerOpts) => Server;
-}
-
-export interface RedisServerOptions extends RedisAddresses {
   /** The time allowed for a client to send AUTH, if authentication is required. */
   readonly handshakeMs: number;
   readonly connectionsMax: number;
@@ -77,19 +88,11 @@ export interface RedisServerOptions extends RedisAddresses {
   /** The time that `close` allows for commands in flight. */
   readonly drainMs: number;
   readonly logger: Logger;
-  readonly environment: RedisEnvironment;
 }
 
 export class RedisServer {
-  readonly stats: RedisStats = {
-    connections: 0,
-    opened: 0,
-    dropped: 0,
-    commands: 0,
-    errors: 0,
-    subscriptions: 0,
-    memoryBytes: 0,
-  };
+  readonly stats = new RedisStats();
+  readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
   /** Its timers do not keep the process running. */
   readonly #clock: Clock;
@@ -100,12 +103,13 @@ export class RedisServer {
   #attached: { service: RedisService; store: RedisStore; connect(socket: Socket): RedisConnection } | undefined;
   #unsubscribeLeaderChange: (() => void) | undefined;
 
-  constructor(options: RedisServerOptions) {
-    if (options.masterName !== undefined && !/^[!-~]{1,128}$/.test(options.masterName))
+  constructor(addresses: RedisAddresses, options: RedisServerOptions) {
+    if (addresses.masterName !== undefined && !/^[!-~]{1,128}$/.test(addresses.masterName))
       throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
+    this.#addresses = addresses;
     this.#options = options;
-    this.#clock = options.environment.clock;
-    this.#server = options.environment.createTcpServer({
+    this.#clock = options.clock;
+    this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
       keepAlive: true,
@@ -118,7 +122,7 @@ export class RedisServer {
    * Binds the port. Clients get a LOADING error until `attach` is called. @throws The system error if binding fails.
    */
   async listen(): Promise<void> {
-    await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
+    await once(this.#server.listen({ ...this.#addresses.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
     const accept = (socket: Socket): void => this.#accept(socket);
     const tlsAcceptor = this.#options.tls?.createAcceptor({
@@ -135,23 +139,26 @@ export class RedisServer {
 
   /** The listening address as host:port. */
   get address(): string {
-    return this.#formatAddress(this.#options.listen.host);
+    return this.#formatAddress(this.#addresses.listen.host);
   }
 
   /** Starts serving commands, once the node has recovered its data. */
   attach(service: RedisService): void {
-    const { logger, listen, advertise, environment, masterName = 'mymaster' } = this.#options;
+    const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
+    const { logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats } = this;
-    const clock = this.#clock;
-    const store = new RedisStore({ ...environment, transport: new LocalTransport(service) }, service);
+    const transport = new LocalTransport(service);
+    const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.
     const timeSlicer = new TimeSlicer(clock);
-    const broker = new Broker(service, store, stats, timeSlicer, logger);
+    const broker = new Broker(service, store, stats, timeSlicer, logger, clock, random);
     const sentinel = new Sentinel(service, broker, masterName);
     const sessions = (): Session[] =>
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
-    const dispatcher = new Dispatcher(commandTable(service, stats, broker, sentinel, timeSlicer, sessions), service);
+    const now = (): number => service.unixMs() ?? unixMs();
+    const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, sessions);
+    const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
     const slots = { max: this.#options.connectionsMax, open: this.#connections };
     const authenticator = new Authenticator(service.access, slots, clock, this.#options.handshakeMs);
@@ -227,7 +234,9 @@ export class RedisServer {
 
 /** Returns all commands of one server. Each family of commands receives the services that it uses. */
 export function commandTable(
-  service: RedisService,
+  store: RedisStore,
+  nodeId: number,
+  unixMs: () => number,
   stats: RedisStats,
   broker: Broker,
   sentinel: Sentinel,
@@ -235,13 +244,13 @@ export function commandTable(
   sessions: () => Session[],
 ): Commands {
   return {
-    ...KEY_COMMANDS,
-    ...keyspaceCommands(timeSlicer),
+    ...keyCommands(store),
+    ...keyspaceCommands(store, timeSlicer),
     ...TRANSACTION_COMMANDS,
     ...scriptCommands(),
     ...pubsubCommands(broker, timeSlicer),
     ...CONNECTION_COMMANDS,
-    ...serverCommands(service, stats, broker.keyspaceEvents, sessions),
+    ...serverCommands(nodeId, unixMs, stats, broker.keyspaceEvents, sessions),
     ...sentinelCommands(sentinel),
   };
 }

@@ -22,7 +22,7 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
 }
 
 export class Session implements Subscriber {
-  readonly store: RedisStore;
+  readonly #store: RedisStore;
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction: Transaction;
@@ -59,7 +59,7 @@ export class Session implements Subscriber {
   ) {
     this.id = id;
     this.connection = connection;
-    this.store = store;
+    this.#store = store;
     this.#broker = broker;
     this.#scriptQueues = scriptQueues;
     this.#authenticator = authenticator;
@@ -149,7 +149,7 @@ export class Session implements Subscriber {
     this.replicatingBytes += bytes;
     connection.trackMemory(bytes);
     try {
-      return await this.store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
+      return await this.#store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
     } finally {
       this.replicatingBytes -= bytes;
       connection.trackMemory(-bytes);

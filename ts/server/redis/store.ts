@@ -6,7 +6,6 @@
 // with that key declared.
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { createCodec } from '../../client/codec.js';
@@ -21,7 +20,6 @@ import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Execution } from './script-queue.js';
-import type { RedisService } from './service.js';
 
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
@@ -129,22 +127,16 @@ export function isValidKey(key: Buffer): boolean {
 
 export class RedisStore extends KeyValueClient {
   readonly #extension = KeyValueClient.extensionOf(this);
-  readonly clock: Clock = this.#extension.clock;
-  /** The random source for secrets. If undefined, the operating system's secure generator is used. */
-  readonly secretRandom: Random | undefined;
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
   /** The most recent pending retry of each script, by the SHA-1 of its source. */
   readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
-  /** This node's wall clock, in milliseconds since 1970. */
-  readonly unixMs: () => number;
-  readonly #service: RedisService;
+  /** Returns the Unix time on which the nodes agree, or undefined if it is not known yet. */
+  readonly #clusterUnixMs: () => number | undefined;
 
-  constructor(options: KeyValueClientOptions & { readonly unixMs: () => number }, service: RedisService) {
+  constructor(options: KeyValueClientOptions, clusterUnixMs: () => number | undefined) {
     super(options);
-    this.#service = service;
-    this.unixMs = options.unixMs;
-    this.secretRandom = options.random;
+    this.#clusterUnixMs = clusterUnixMs;
   }
 
   get hasOneShard(): boolean {
@@ -162,7 +154,7 @@ export class RedisStore extends KeyValueClient {
    */
   async run(request: RedisRequest): Promise<RedisResult> {
     // The time is constant across retries, because a script may derive keys from it. Zero selects the shard's own time.
-    const timeMs = this.#service.unixMs() ?? 0;
+    const timeMs = this.#clusterUnixMs() ?? 0;
     const result = await this.#runOnce(request, /* discoveredKeys */ [], timeMs);
     const { missingKey } = result;
     if (missingKey === undefined) return result;
@@ -189,7 +181,7 @@ export class RedisStore extends KeyValueClient {
     deadline: number,
   ): Promise<RedisResult> {
     while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
-      if (this.clock.now() > deadline)
+      if (this.#extension.clock.now() > deadline)
         throwRedisError(
           'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
         );

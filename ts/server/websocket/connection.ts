@@ -1,15 +1,16 @@
 // One client's WebSocket connection: the handshake, and the limits and permissions that each request must pass.
-// response-writer.ts writes the responses. A "turn" is one iteration of the event loop.
+// `ResponseWriter` writes the responses. A "turn" is one iteration of the event loop.
 //
 // States: `new` until the hello frame arrives, `handshaking` until the service has responded to it, then `open`,
 // `closing` once the close frame is sent, and `closed`.
 //
 // Every accepted frame gets exactly one response unless the connection closes. No frame is dropped silently.
 
-import type { Timer } from '../../base/clock.js';
+import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { SendCapacity } from '../../base/send-capacity.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
@@ -18,42 +19,83 @@ import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, type FrameHeader, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
-import { ResponseWriter, type ResponseWriterDeps } from './response-writer.js';
+import { DrainCounter, ITEM_OVERHEAD_BYTES, type RequestMemory, type ResponseMemory } from '../flow-control.js';
+import type { ServerLimits } from '../limits.js';
+import type { FrameHandler } from '../node-interface.js';
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
 export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
 
 /** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
 const LARGE_FRAME_BYTES = 64 * 1024;
+const SLOW_READER_BYTES = 64 * 1024;
 
-/** The services that ConnectionHub, which owns all WebSocket connections of the node, provides to each of them. */
-export interface ConnectionDeps extends ResponseWriterDeps {
+/** Totals of all connections of a server. The first three fields are gauges. The others are cumulative counters. */
+export class ConnectionStats {
+  readonly openConnections = new DrainCounter();
+  readonly framesInFlight = new DrainCounter();
+  bytesInFlight = 0;
+  opened = 0;
+  /** The number of request frames received. */
+  frames = 0;
+  /** The number of times that the server paused a client's requests because it read responses too slowly. */
+  paused = 0;
+  /** Connections that were closed because the client did not read its responses. */
+  closedSlow = 0;
+  readonly rejected = new Map<ErrorCode, number>();
+
+  countRejection(code: ErrorCode): void {
+    this.rejected.set(code, (this.rejected.get(code) ?? 0) + 1);
+  }
+}
+
+/** Collects connections, and visits all of them in one scheduled callback. */
+export class ConnectionBatch {
+  #connections: ClientConnection[] = [];
+  readonly #schedule: () => void;
+
+  constructor(schedule: (run: () => void) => void, visit: (connection: ClientConnection) => void) {
+    const run = (): void => {
+      const connections = this.#connections;
+      this.#connections = [];
+      for (const connection of connections) visit(connection);
+    };
+    this.#schedule = () => schedule(run);
+  }
+
+  add(connection: ClientConnection): void {
+    if (this.#connections.push(connection) === 1) this.#schedule();
+  }
+}
+
+interface ConnectionDeps {
+  readonly writer: ResponseWriter;
+  readonly service: FrameHandler;
+  readonly limits: ServerLimits;
+  readonly requestMemory: RequestMemory;
+  readonly stats: ConnectionStats;
+  readonly clock: Clock;
+  /** Calls `flush` before control returns to the event loop. */
+  readonly flushes: ConnectionBatch;
+  /** Calls `onTurnEnd` at the end of this turn, after the other connections were served. */
+  readonly turnEnds: ConnectionBatch;
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
-  authenticate(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
-  /** Passes a request frame to the key-value service. */
-  handle(frame: Uint8Array, requester: Requester): void;
-  cancelWatch(frame: Uint8Array, requester: Requester): void;
+  authenticate(onRevoked: () => void): Caller | EraftError;
   /** Returns the encoded frame that tells the client which node is the current leader. */
   leaderFrame(): Uint8Array;
-  /**
-   * Reserves memory for a request frame. `onResponded` releases it.
-   *
-   * @param requiredFreeBytes - The memory that must remain free afterwards, for other connections and users.
-   * @returns The error to respond with, or undefined if the frame is admitted.
-   */
-  admit(bytes: number, requiredFreeBytes: number): EraftError | undefined;
-  onResponded(bytes: number): void;
-  /** Calls the connection's `flush` before control returns to the event loop. */
-  scheduleFlush(connection: ClientConnection): void;
-  /** Calls the connection's `onTurnEnd` at the end of this event-loop turn, after other connections were served. */
-  scheduleTurnEnd(connection: ClientConnection): void;
-  countRejection(code: ErrorCode): void;
-  /** Called once, when the connection has closed. `frames` and `bytes` count the requests that were still in flight. */
-  onConnectionClosed(connection: ClientConnection, frames: number, bytes: number, code: number): void;
+  /** Called once, with the WebSocket close code and the number of requests that were still in flight. */
+  onClosed(connection: ClientConnection, code: number, unanswered: number): void;
 }
 
 export class ClientConnection implements ConnectionEvents, Requester {
-  readonly #hub: ConnectionDeps;
+  readonly #service: FrameHandler;
+  readonly #limits: ServerLimits;
+  readonly #requestMemory: RequestMemory;
+  readonly #stats: ConnectionStats;
+  readonly #flushes: ConnectionBatch;
+  readonly #turnEnds: ConnectionBatch;
+  readonly #leaderFrame: () => Uint8Array;
+  readonly #onClosed: ConnectionDeps['onClosed'];
   readonly #socket: BackendSocket;
   readonly #writer: ResponseWriter;
   #state: 'new' | 'handshaking' | 'open' | 'closing' | 'closed' = 'new';
@@ -78,15 +120,22 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #leaderSent = false;
   #handshakeTimer: Timer | undefined;
 
-  constructor(hub: ConnectionDeps, socket: BackendSocket) {
-    this.#hub = hub;
+  constructor(socket: BackendSocket, deps: ConnectionDeps) {
+    this.#service = deps.service;
+    this.#limits = deps.limits;
+    this.#requestMemory = deps.requestMemory;
+    this.#stats = deps.stats;
+    this.#flushes = deps.flushes;
+    this.#turnEnds = deps.turnEnds;
+    this.#leaderFrame = deps.leaderFrame;
+    this.#onClosed = deps.onClosed;
     this.#socket = socket;
-    this.#writer = new ResponseWriter(hub, socket);
-    const caller = hub.authenticate(socket, () => this.#closeAfterRevocation());
+    this.#writer = deps.writer;
+    const caller = deps.authenticate(() => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
     if (this.caller?.hasQuota) this.#workMeter = new WorkMeter(this.caller);
-    this.#handshakeTimer = hub.clock.after(hub.limits.handshakeMs, () => this.#onHandshakeTimeout());
+    this.#handshakeTimer = deps.clock.after(this.#limits.handshakeMs, () => this.#onHandshakeTimeout());
   }
 
   // ---- ConnectionEvents: called by the HTTP backend
@@ -115,12 +164,12 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   #countFrame(): void {
     this.#framesThisTurn += 1;
-    if (this.#framesThisTurn === 1) this.#hub.scheduleTurnEnd(this);
+    if (this.#framesThisTurn === 1) this.#turnEnds.add(this);
     if (this.#hasReachedTurnLimit()) this.#socket.pause();
   }
 
   #hasReachedTurnLimit(): boolean {
-    return this.#framesThisTurn >= this.#hub.limits.framesInFlightMax;
+    return this.#framesThisTurn >= this.#limits.framesInFlightMax;
   }
 
   /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
@@ -141,11 +190,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#state = 'closed';
     // Writes the pending administrative requests to the audit log, with the outcome `unknown`.
     this.#adminRequests.abandon();
-    // `fairShare` tracks the user's use of shared memory pools. The hub identifies the pool for request frames.
-    this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
+    this.#releaseMemory(this.#inFlight.size, this.#inFlightBytes);
     this.caller?.close();
     this.#stopHandshakeTimer();
-    this.#hub.onConnectionClosed(this, this.#inFlight.size, this.#inFlightBytes, code);
+    this.#onClosed(this, code, this.#inFlight.size);
     this.#writer.dispose();
     this.#inFlight.clear();
   }
@@ -228,10 +276,6 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#socket.close(code, reason);
   }
 
-  terminate(): void {
-    this.#socket.terminate();
-  }
-
   // ---- Handshake
 
   #handleHello(header: FrameHeader, bytes: Uint8Array): void {
@@ -248,7 +292,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     this.#state = 'handshaking';
-    this.#hub.handle(bytes, this);
+    this.#submit(header, bytes);
     this.#sendLeader();
   }
 
@@ -265,21 +309,20 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   /** Announces the leader after the welcome frame, unless the service has already done so. */
   #sendLeader(): void {
-    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#hub.leaderFrame());
+    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#leaderFrame());
   }
 
   #onHandshakeTimeout(): void {
-    const message = `no hello frame received within ${this.#hub.limits.handshakeMs} ms`;
+    const message = `no hello frame received within ${this.#limits.handshakeMs} ms`;
     this.#closeWithError(new EraftError('ERAFT_BAD_REQUEST', message), CLOSE_CODE.policy);
   }
 
   // ---- Requests
 
   #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
-    const { limits } = this.#hub;
     if (header.kind === FRAME.cancelWatch) {
-      // The watch may have been answered in the meantime.
-      if (this.#watches.has(header.request)) this.#hub.cancelWatch(bytes, this);
+      // The watch may have been answered in the meantime. This frame never gets a response of its own.
+      if (this.#watches.has(header.request)) this.#service.handle(bytes, this);
       return;
     }
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
@@ -291,31 +334,14 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     const isWatch = header.kind === FRAME.watch;
-    if (isWatch && this.#watches.size >= limits.watchesMax) {
-      this.#rejectOverloaded(header, `this connection has reached its limit of ${limits.watchesMax} watches`);
-      return;
-    }
-    if (!isWatch && this.#inFlight.size - this.#watches.size >= limits.framesInFlightMax) {
-      this.#rejectOverloaded(
-        header,
-        `this connection has reached its limit of ${limits.framesInFlightMax} frames in flight`,
-      );
-      return;
-    }
-    if (this.#inFlightBytes + bytes.length > limits.bytesInFlightMax) {
-      this.#rejectOverloaded(
-        header,
-        `this connection would exceed its limit of ${limits.bytesInFlightMax} bytes in flight`,
-      );
-      return;
-    }
-    // The more request memory this connection or its user already holds, the more must remain free for others.
     const rejection =
+      this.#checkLimits(isWatch, bytes.length) ??
       caller.authorize(framePermissions, bytes, bytes.length) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
-      this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.fairShare?.requiredReserve(this.#hub) ?? 0));
+      this.#reserveMemory(caller, bytes.length);
     if (rejection !== undefined) {
-      this.#rejectRequest(header, rejection);
+      this.#stats.countRejection(rejection.code);
+      this.#enqueue(encodeError(rejection, header.group, header.request));
       return;
     }
     this.#adminRequests.onRequest(caller, bytes);
@@ -325,41 +351,68 @@ export class ClientConnection implements ConnectionEvents, Requester {
       caller.setWatchCount(this.#watches.size);
     }
     this.#inFlight.add(header.request, bytes.length);
-    this.#inFlightBytes += bytes.length;
-    caller.fairShare?.adjustUsage(this.#hub, bytes.length);
-    this.#hub.handle(bytes, this);
+    this.#submit(header, bytes);
   }
 
-  #rejectOverloaded(header: FrameHeader, reason: string): void {
-    this.#rejectRequest(
-      header,
-      new EraftError('ERAFT_OVERLOADED', `${reason}; wait for responses before sending more`),
-    );
+  /** Passes a frame to the key-value service, which responds by calling `reply`. */
+  #submit({ group, request }: FrameHeader, frame: Uint8Array): void {
+    this.#stats.frames += 1;
+    if (this.#shouldCloseWhenIdle) {
+      const error = new EraftError('ERAFT_UNAVAILABLE', 'the server is shutting down; retry on another node');
+      this.reply(encodeError(error, group, request));
+    } else this.#service.handle(frame, this);
   }
 
-  #rejectRequest(header: FrameHeader, error: EraftError): void {
-    this.#hub.countRejection(error.code);
-    this.#enqueue(encodeError(error, header.group, header.request));
+  #checkLimits(isWatch: boolean, bytes: number): EraftError | undefined {
+    const { watchesMax, framesInFlightMax, bytesInFlightMax } = this.#limits;
+    if (isWatch && this.#watches.size >= watchesMax)
+      return overloaded(`has reached its limit of ${watchesMax} watches`);
+    if (!isWatch && this.#inFlight.size - this.#watches.size >= framesInFlightMax)
+      return overloaded(`has reached its limit of ${framesInFlightMax} frames in flight`);
+    if (this.#inFlightBytes + bytes <= bytesInFlightMax) return undefined;
+    return overloaded(`would exceed its limit of ${bytesInFlightMax} bytes in flight`);
+  }
+
+  /** The more request memory this connection or its user already holds, the more must remain free for others. */
+  #reserveMemory({ fairShare }: Caller, bytes: number): EraftError | undefined {
+    const memory = this.#requestMemory;
+    const requiredFreeBytes = Math.max(this.#inFlightBytes, fairShare?.requiredReserve(memory) ?? 0);
+    if (!memory.tryReserve(bytes + ITEM_OVERHEAD_BYTES, requiredFreeBytes)) {
+      const usage = `${memory.usedBytes} bytes of a limit of ${memory.bytesMax}`;
+      return new EraftError('ERAFT_OVERLOADED', `requests in flight from all clients use ${usage}; retry later`);
+    }
+    this.#countInFlight(1, bytes);
+    return undefined;
+  }
+
+  #releaseMemory(frames: number, bytes: number): void {
+    this.#requestMemory.release(bytes + frames * ITEM_OVERHEAD_BYTES);
+    this.#countInFlight(-frames, -bytes);
+  }
+
+  #countInFlight(frames: number, bytes: number): void {
+    this.#inFlightBytes += bytes;
+    this.caller?.fairShare?.adjustUsage(this.#requestMemory, bytes);
+    this.#stats.bytesInFlight += bytes;
+    this.#stats.framesInFlight.add(frames);
   }
 
   #release(requestId: number): void {
     const bytes = this.#inFlight.remove(requestId);
     if (bytes === undefined) return;
     if (this.#watches.remove(requestId)) this.caller?.setWatchCount(this.#watches.size);
-    this.#inFlightBytes -= bytes;
-    this.caller?.fairShare?.adjustUsage(this.#hub, -bytes);
-    this.#hub.onResponded(bytes);
+    this.#releaseMemory(1, bytes);
   }
 
   // ---- Responses
 
   #enqueue(frame: Uint8Array): void {
     // `enqueue` returns true for the first frame since the last flush.
-    if (this.#writer.enqueue(frame)) this.#hub.scheduleFlush(this);
+    if (this.#writer.enqueue(frame)) this.#flushes.add(this);
   }
 
   #closeWithError(error: EraftError, code: number): void {
-    this.#hub.countRejection(error.code);
+    this.#stats.countRejection(error.code);
     this.#enqueue(encodeError(error, META_GROUP, /* requestId */ 0));
     // A WebSocket close reason is limited to 123 bytes. Cutting at 120 characters stays just below that.
     this.close(code, error.message.slice(0, 120));
@@ -368,5 +421,154 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #stopHandshakeTimer(): void {
     this.#handshakeTimer?.cancel();
     this.#handshakeTimer = undefined;
+  }
+}
+
+function overloaded(reason: string): EraftError {
+  return new EraftError('ERAFT_OVERLOADED', `this connection ${reason}; wait for responses before sending more`);
+}
+
+/**
+ * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
+ * read its responses, the writer first stops reading its requests, and eventually disconnects it.
+ */
+export class ResponseWriter {
+  /** True while the client's requests are not read, because it has too many unread responses. */
+  isPaused = false;
+  readonly #limits: ServerLimits;
+  readonly #responseMemory: ResponseMemory;
+  readonly #stats: ConnectionStats;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #socket: BackendSocket;
+  #pendingFrames: Uint8Array[] = [];
+  #pendingBytes = 0;
+  /** Bytes in the socket's send buffer at the last check. */
+  #bufferedBytes = 0;
+  /** Total bytes passed to the socket. */
+  #sentBytes = 0;
+  #isDisconnected = false;
+  #slowReaderTimer: Timer | undefined;
+
+  constructor(
+    socket: BackendSocket,
+    limits: ServerLimits,
+    responseMemory: ResponseMemory,
+    stats: ConnectionStats,
+    clock: Clock,
+    logger: Logger,
+  ) {
+    this.#limits = limits;
+    this.#responseMemory = responseMemory;
+    this.#stats = stats;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#socket = socket;
+  }
+
+  /** The size of response that this connection can accept now: 'any', 'small' or 'none'. */
+  get sendCapacity(): SendCapacity {
+    const bytes = this.#bufferedBytes + this.#pendingBytes;
+    return bytes < this.#limits.pauseBytes ? this.#responseMemory.sendCapacityFor(bytes) : 'none';
+  }
+
+  /**
+   * Queues a frame. Returns true if it is the first one since the last flush, in which case the caller must schedule a
+   * flush.
+   */
+  enqueue(frame: Uint8Array): boolean {
+    this.#pendingBytes += frame.length;
+    return this.#pendingFrames.push(frame) === 1;
+  }
+
+  flush(): void {
+    if (this.#pendingFrames.length === 0) return;
+    const frames = this.#pendingFrames;
+    const bytes = this.#pendingBytes;
+    this.#pendingFrames = [];
+    this.#pendingBytes = 0;
+    this.#sentBytes += bytes;
+    // `send` returns false if the socket's send buffer has overflowed.
+    if (!this.#socket.send(frames)) {
+      this.#disconnectSlowClient();
+      return;
+    }
+    this.#updateBufferedBytes();
+    // While the frames were queued, they lowered `sendCapacity`, so the node may have postponed this client's read
+    // requests. It resumes them on `onRead`, which `#updateBufferedBytes` triggers only if the send buffer has shrunk.
+    // If the buffer stayed empty, call it here, unless the frames were small.
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#responseMemory.onRead();
+    if (!this.isPaused && this.#bufferedBytes > this.#limits.pauseBytes) this.#pause();
+  }
+
+  /**
+   * Call this when the socket's send buffer has shrunk. Returns true if the writer was paused and no longer is. The
+   * caller then resumes the socket.
+   */
+  tryUnpause(): boolean {
+    this.#updateBufferedBytes();
+    if (!this.isPaused || this.#socket.bufferedBytes > this.#limits.pauseBytes / 2) return false;
+    this.stopSlowReaderTimer();
+    this.isPaused = false;
+    return true;
+  }
+
+  stopSlowReaderTimer(): void {
+    this.#slowReaderTimer?.cancel();
+    this.#slowReaderTimer = undefined;
+  }
+
+  /**
+   * Call this after the connection has closed. Stops the timer, and removes this client's bytes from `responseMemory`.
+   */
+  dispose(): void {
+    this.stopSlowReaderTimer();
+    this.#responseMemory.release(this);
+    this.#pendingFrames = [];
+  }
+
+  #updateBufferedBytes(): void {
+    const bufferedBytes = this.#socket.bufferedBytes;
+    if (bufferedBytes === this.#bufferedBytes) return;
+    this.#bufferedBytes = bufferedBytes;
+    // `responseMemory` calls the callback if it must evict this client to free memory.
+    this.#responseMemory.setUnreadBytes(this, bufferedBytes, () => this.#disconnectSlowClient());
+  }
+
+  #disconnectSlowClient(): void {
+    if (this.#isDisconnected) return;
+    this.#isDisconnected = true;
+    this.#stats.closedSlow += 1;
+    const { remote } = this.#socket;
+    this.#logger.warn('closed the connection of a client that did not read its responses', { remote });
+    this.#socket.terminate();
+  }
+
+  /**
+   * Stops reading requests until the client has caught up. The client must keep reading responses, or it is
+   * disconnected.
+   */
+  #pause(): void {
+    this.isPaused = true;
+    this.#socket.pause();
+    this.#stats.paused += 1;
+    const details = { remote: this.#socket.remote, bufferedBytes: this.#bufferedBytes };
+    this.#logger.info('client is not reading its responses; pausing its requests', details);
+    this.#startSlowReaderTimer();
+  }
+
+  /** Disconnects the client unless it reads at least `SLOW_READER_BYTES` every `slowReaderMs`. */
+  #startSlowReaderTimer(): void {
+    const { slowReaderMs } = this.#limits;
+    const deliveredBefore = this.#deliveredBytes;
+    this.#slowReaderTimer = this.#clock.after(slowReaderMs, () => {
+      if (this.#deliveredBytes - deliveredBefore >= SLOW_READER_BYTES) this.#startSlowReaderTimer();
+      else this.#disconnectSlowClient();
+    });
+  }
+
+  /** Total bytes that have left the socket's send buffer. */
+  get #deliveredBytes(): number {
+    return this.#sentBytes - this.#socket.bufferedBytes;
   }
 }

@@ -1,7 +1,5 @@
-// Errors that both HTTP backends (uWebSockets.js and node:http) use.
 import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
-import { HttpProblem } from '../http/problem.js';
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
 export function listenError(host: string, port: number, cause: Error): EraftError {
@@ -23,33 +21,5 @@ export function listenError(host: string, port: number, cause: Error): EraftErro
     reason === 'EMFILE' ? 'raise the limit on open files (ulimit -n)' : 'choose another address to listen on';
   return new EraftError('ERAFT_IO', `cannot listen on ${host}:${port}\n  why:  ${explanation}\n  do:   ${advice}`, {
     cause,
-  });
-}
-
-export function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
-  return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body exceeds the limit of ${bytesMax} bytes`, {
-    bytes,
-    bytesMax,
-  });
-}
-
-/** A 408 response that also closes the slow client's connection. */
-export function bodyTimeoutError(timeoutMs: number): HttpProblem {
-  const explanation = `the request body did not arrive within ${timeoutMs} ms`;
-  return new HttpProblem(
-    408,
-    'REQUEST_TOO_SLOW',
-    'not-applied',
-    explanation,
-    /* extraFields */ {},
-    { Connection: 'close' },
-  );
-}
-
-/** The error that is thrown to stop the handler of a disconnected client. It is never sent as a response. */
-export function clientDisconnectedError(cause?: unknown): EraftError {
-  return new EraftError('ERAFT_ABORTED', 'the client disconnected before the request was complete', {
-    cause,
-    outcome: 'not-applied',
   });
 }

@@ -1,0 +1,42 @@
+// The exchange that each HTTP handler receives, and helpers that they share.
+import type { Bytes } from '../../base/bytes.js';
+import type { Caller } from '../../kv/auth/access-control.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
+import type { Query } from './parse.js';
+import type { HttpResponse } from './problem.js';
+
+const DEFAULT_TIMEOUT_MS = 5_000;
+const HTTP_TIMEOUT_MS_MAX = 60_000;
+
+/** One HTTP request and its response. */
+export interface Exchange {
+  readonly request: BackendRequest;
+  /** The complete request body, which is empty if the request has none. */
+  readonly body: Uint8Array;
+  readonly response: BackendResponse;
+  /** The authenticated client, with its permissions and quotas. */
+  readonly caller: Caller;
+  /** Aborted when the client disconnects. */
+  readonly signal: AbortSignal;
+  /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
+  writeChunk(chunk: string | Uint8Array): Promise<void>;
+  /**
+   * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the route's limit on concurrent requests
+   * is in use. Requests that wait for an election thus leave the other half to other shards.
+   */
+  rejectIfBusyAndLeaderless(key: Bytes): void;
+}
+
+/** Returns the response to send, or undefined if the handler has sent it itself. */
+export type Handler = (exchange: Exchange) => Promise<HttpResponse | undefined> | HttpResponse;
+
+/** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
+export function requestTimeoutMs(query: Query): number {
+  return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
+}
+
+/** Responds to a HEAD request for a streamed resource, without reading any data. */
+export function sendHeadersOnly({ response }: Exchange, headers: ResponseHeaders): undefined {
+  response.start(200, headers);
+  response.end();
+}
