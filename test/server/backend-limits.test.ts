@@ -5,11 +5,19 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { BackendOptions, BackendRequest, BackendResponse, HttpBackend } from '../../ts/server/backends/backend.js';
+import type { BackendRequest, BackendResponse, HttpBackend } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { HttpProblem } from '../../ts/server/http/problem.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
-import { BACKEND_OPTIONS, connectRaw, deferred, HTTP_BACKENDS, http, TestWebSocket } from '../support/http.js';
+import {
+  type BackendOverrides,
+  backendOptions,
+  connectRaw,
+  deferred,
+  HTTP_BACKENDS,
+  http,
+  TestWebSocket,
+} from '../support/http.js';
 
 type RequestHandler = (request: BackendRequest, response: BackendResponse) => void;
 
@@ -30,11 +38,11 @@ for (const backendKind of HTTP_BACKENDS) {
   const withBackend = async (
     onRequest: RequestHandler,
     body: (backend: HttpBackend) => Promise<void>,
-    options: Partial<BackendOptions> = {},
+    options: BackendOverrides = {},
   ): Promise<void> => {
     const onOpen = () => ({ onFrame: () => undefined, onDrain: () => undefined, onClose: () => undefined });
     const handlers = { onRequest, checkUpgrade: () => undefined, onOpen };
-    const backend = await openBackend(backendKind, { ...BACKEND_OPTIONS, ...options }, handlers, SILENT_LOGGER);
+    const backend = await openBackend(backendKind, backendOptions(options), handlers, SILENT_LOGGER);
     try {
       await body(backend);
     } finally {
@@ -174,7 +182,7 @@ for (const backendKind of HTTP_BACKENDS) {
         assert.ok(error instanceof HttpProblem && error.status === 408);
         assert.match(await readUntil(socket, /late/), /^HTTP\/1.1 408 /);
         await once(socket, 'close');
-        assert.equal(BACKEND_OPTIONS.requestMemory.usedBytes, 0);
+        assert.equal(backendOptions().requestMemory.usedBytes, 0);
       };
       await withBackend(handler, runClient, { httpRequestMs: 50 });
     });

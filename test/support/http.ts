@@ -17,6 +17,7 @@ import type {
 } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
 import { RequestMemory } from '../../ts/server/flow-control.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits.js';
 
 /**
  * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.
@@ -30,14 +31,15 @@ export const BACKEND_OPTIONS: BackendOptions = {
   port: 0,
   webSocketPath: '/v1/ws',
   frameBytesMax: LIMITS.clientFrameBytesMax,
-  bufferedBytesMax: 32 * MiB,
-  pausedBytesMax: 8 * MiB,
-  idleSeconds: 60,
-  httpIdleMs: 30_000,
-  httpRequestMs: 60_000,
-  socketsMax: 1_000,
+  limits: { ...DEFAULT_SERVER_LIMITS, bufferedBytesMax: 32 * MiB, socketsMax: 1_000 },
   requestMemory: new RequestMemory(64 * MiB),
 };
+
+export type BackendOverrides = Partial<BackendOptions & ServerLimits>;
+
+export function backendOptions(overrides: BackendOverrides = {}): BackendOptions {
+  return { ...BACKEND_OPTIONS, ...overrides, limits: { ...BACKEND_OPTIONS.limits, ...overrides } };
+}
 
 export interface HttpResponse {
   readonly status: number;
@@ -191,13 +193,13 @@ export function backendRunner(kind: BackendKind) {
   return async (
     handlers: Partial<BackendHandlers>,
     body: (backend: HttpBackend) => Promise<void>,
-    options: Partial<BackendOptions> = {},
+    options: BackendOverrides = {},
   ): Promise<void> => {
     // By default, accept every WebSocket upgrade and answer every HTTP request with 404.
     const checkUpgrade = (): undefined => undefined;
     const onRequest = (_: BackendRequest, response: BackendResponse): void => response.send(404, {}, '');
     const allHandlers = { onRequest, checkUpgrade, onOpen: () => NOOP_CONNECTION_EVENTS, ...handlers };
-    const backend = await openBackend(kind, { ...BACKEND_OPTIONS, ...options }, allHandlers, SILENT_LOGGER);
+    const backend = await openBackend(kind, backendOptions(options), allHandlers, SILENT_LOGGER);
     try {
       await body(backend);
     } finally {

@@ -1,5 +1,7 @@
 // Sends the request with which a new node joins a running cluster. The cluster recognizes the node by `directoryId`,
 // the random id of its data directory.
+
+import { createServer } from 'node:net';
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/transport/endpoints.js';
@@ -9,8 +11,8 @@ import { FRAME, frameBody, META_GROUP, readFrameHeader, writeFrameHeader } from 
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
 import type { TlsContext } from '../tls/tls.js';
+import { isLoopback, tryParseHostPort } from '../transport/address.js';
 import { sendJoinRequest } from '../transport/join-client.js';
-import { isLoopbackAddress, isRemoteAddress, LoopbackJoinError } from './loopback.js';
 
 /** Maps the role names in the cluster's reply to the roles of a Raft configuration. */
 const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
@@ -101,7 +103,7 @@ async function joinViaClientPort(
  * `isRetry` is exempt, because the cluster has already accepted that node in an earlier attempt.
  */
 function requiresSameMachine({ address, isRetry = false }: JoinRequest): boolean {
-  return !isRetry && isLoopbackAddress(address);
+  return !isRetry && isLoopback(tryParseHostPort(address)?.host ?? '');
 }
 
 /**
@@ -171,4 +173,32 @@ export function toJoinResult(
     index,
     conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },
   };
+}
+
+/** A loopback address is reachable only from the same machine, so all members must run there too. */
+export class LoopbackJoinError extends EraftError {
+  /** @param memberAddress - The address of a member on another machine. */
+  constructor(ownAddress: string, memberAddress: string) {
+    super(
+      'ERAFT_CONFIG',
+      `cannot join with the peer address ${ownAddress}\n` +
+        `  why:  the node at ${memberAddress} is on another machine, and cannot reach a loopback address on this one\n` +
+        '  do:   set --peer-listen (the listen option) to an address of this machine that the other nodes can reach',
+    );
+  }
+}
+
+/**
+ * Returns true only if the operating system reports that the address is not local. Returns false if in doubt, for
+ * example for a name that does not resolve.
+ */
+async function isRemoteAddress(address: string): Promise<boolean> {
+  const host = tryParseHostPort(address)?.host;
+  if (host === undefined || isLoopback(host)) return false;
+  // Try to bind the address. Listing the network interfaces would miss those whose link is down.
+  return await new Promise((resolve) => {
+    const probe = createServer((socket) => socket.destroy());
+    probe.once('error', ({ code }: NodeJS.ErrnoException) => resolve(code === 'EADDRNOTAVAIL'));
+    probe.listen({ host, port: 0, exclusive: true }, () => probe.close(() => resolve(false)));
+  });
 }

@@ -49,7 +49,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
   if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
   const lastWritten = await lastLogWriteTime(dir);
-  let mayProceed = async (survivor: Survivor): Promise<boolean> => {
+  const mayProceed = async (survivor: Survivor): Promise<boolean> => {
     if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
     return (await confirm(survivor)) && !dryRun;
   };
@@ -57,20 +57,20 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     if (force && error.code === 'ERAFT_DATA_DAMAGED') return undefined;
     throw error;
   });
+  let confirmed: Survivor | undefined;
   if (storage === undefined) {
-    const confirmed = await inspectRepairedCopy(dir, lastWritten);
+    confirmed = await inspectRepairedCopy(dir, lastWritten);
     if (!(await mayProceed(confirmed))) return null;
-    // The directory was not locked during the confirmation, so its node may have run.
-    mayProceed = async (survivor) => {
-      if (isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmed))) return true;
-      throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
-    };
     storage = await openSurvivor(dir, /* repair */ true);
   }
   let oldDataDir: string | null = null;
   try {
     const { survivor, log, pendingSnapshotIds } = await inspect(storage, dir, lastWritten);
-    if (await mayProceed(survivor)) oldDataDir = await createNewCluster(storage, dir, log, pendingSnapshotIds);
+    // The directory was not locked while its repaired copy was confirmed, so its node may have run.
+    if (confirmed !== undefined && !isDeepStrictEqual(logPositionsOf(survivor), logPositionsOf(confirmed)))
+      throw new EraftError('ERAFT_DATA_LOCKED', `${dir} changed after it was inspected. Stop its node, and try again`);
+    if (confirmed !== undefined || (await mayProceed(survivor)))
+      oldDataDir = await createNewCluster(storage, dir, log, pendingSnapshotIds);
   } finally {
     await storage.close();
     // Opening the log changed its modification time. Undo that, so that the next inspection reports the original time.
@@ -149,15 +149,8 @@ function createNewCluster(
   pendingSnapshotIds: readonly string[],
 ): Promise<string> {
   const directoryId = randomBytes(8).toString('hex');
-  return recoverDataDir(
-    token,
-    pendingSnapshotIds,
-    encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId)),
-    {
-      dir,
-      directoryId,
-    },
-  );
+  const encodedConf = encodeGroupConf(singleNodeConf(conf, identity.nodeId, directoryId));
+  return recoverDataDir(token, pendingSnapshotIds, encodedConf, { dir, directoryId });
 }
 
 /**

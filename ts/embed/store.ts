@@ -13,6 +13,7 @@ import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { validateFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
+import { keyEmpty, keyTooLarge } from '../client/size-errors.js';
 import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
 import { resolveTls } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
@@ -150,9 +151,8 @@ export class Store extends KeyValueClient {
     const opening: Promise<NodeHandle> = shared
       ? SharedDirectory.open(kvNodeOptions, timeoutMs)
       : KvNode.open(kvNodeOptions).then(localNodeHandle);
-    // `serve` checks the security options in `protection` (`tls`, `auth`, `insecure`) before it listens on an address
-    // other than loopback.
-    const serveDefaults = { advertise, shared, protection: nodeOptions, logger: logger ?? SILENT_LOGGER };
+    const protection = { tls: options.tls, auth: options.auth, insecure: options.insecure };
+    const serveDefaults = { advertise, shared, protection, logger: logger ?? SILENT_LOGGER };
     // A standalone node does not keep the process alive, so `keepAliveUntil` does that until the promise settles.
     const store = new Store(await keepAliveUntil(opening), timeoutMs, serveDefaults);
     // Reload the certificates when their files change, because `serve` or a takeover may need them much later.
@@ -326,15 +326,8 @@ export class Store extends KeyValueClient {
   getCached(key: Bytes): OwnedBytes | undefined | null {
     assertBytes(key, 'key');
     const bytes = byteLength(key);
-    if (bytes === 0) throw new EraftError('ERAFT_KEY_EMPTY', 'the key is empty');
-    if (bytes > LIMITS.keyBytesMax) {
-      const details = { bytes, bytesMax: LIMITS.keyBytesMax };
-      throw new EraftError(
-        'ERAFT_KEY_TOO_LARGE',
-        `the key has ${bytes} bytes; the limit is ${details.bytesMax}`,
-        details,
-      );
-    }
+    if (bytes === 0) throw keyEmpty();
+    if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
     if (this.#isClosed) throw closedError();
     const { node } = this.#nodeHandle;
     return node === undefined ? null : node.service.getCached(key);

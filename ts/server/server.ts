@@ -19,8 +19,8 @@ import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
 import { SOCKET_PATH } from '../client/transport/endpoints.js';
 import type { TlsContext } from '../tls/tls.js';
-import { isLoopback } from '../transport/address.js';
-import type { BackendHandlers, BackendOptions, HttpBackend } from './backends/backend.js';
+import { formatHostPort, isLoopback } from '../transport/address.js';
+import type { BackendHandlers, HttpBackend } from './backends/backend.js';
 import { listenError } from './backends/listen-error.js';
 import { type BackendChoice, openBackend } from './backends/open-backend.js';
 import { RequestMemory, ResponseMemory } from './flow-control.js';
@@ -118,9 +118,10 @@ export class Server implements AsyncDisposable {
     const { environment, redis, tls } = options;
     const limits = resolveLimits(options, logger);
     const instance = new Server(host, limits, logger, environment);
+    const requestMemory = instance.#requestMemory;
     const backend = await (environment?.openBackend ?? openBackend)(
       backendChoice,
-      backendOptions(host, port, tls, limits, instance.#requestMemory),
+      { host, port, tls, limits, requestMemory, webSocketPath: SOCKET_PATH, frameBytesMax: LIMITS.clientFrameBytesMax },
       backendHandlers(instance.#hub, instance.#http),
       logger,
     );
@@ -169,7 +170,7 @@ export class Server implements AsyncDisposable {
 
   /** The listening address as host:port. */
   get address(): string {
-    return this.host.includes(':') ? `[${this.host}]:${this.port}` : `${this.host}:${this.port}`;
+    return formatHostPort(this.host, this.port);
   }
 
   /** The address of the Redis listener, or undefined if there is none. */
@@ -268,31 +269,6 @@ function fitToDescriptors(limits: ServerLimits, listenerCount: number, logger: L
   // WebSocket clients must leave some sockets for HTTP health checks.
   const connectionsMax = Math.min(limits.connectionsMax, Math.floor(share * 0.9));
   return { ...limits, socketsMax: share, connectionsMax, redisConnectionsMax };
-}
-
-function backendOptions(
-  host: string,
-  port: number,
-  tls: TlsContext | undefined,
-  limits: ServerLimits,
-  requestMemory: RequestMemory,
-): BackendOptions {
-  const { bufferedBytesMax, pausedBytesMax, idleSeconds, httpIdleMs, httpRequestMs } = limits;
-  const frameBytesMax = LIMITS.clientFrameBytesMax;
-  return {
-    host,
-    port,
-    tls,
-    webSocketPath: SOCKET_PATH,
-    frameBytesMax,
-    bufferedBytesMax,
-    pausedBytesMax,
-    idleSeconds,
-    httpIdleMs,
-    httpRequestMs,
-    socketsMax: limits.socketsMax,
-    requestMemory,
-  };
 }
 
 function backendHandlers(hub: ConnectionHub, http: HttpApi): BackendHandlers {

@@ -45,3 +45,7 @@ export function parseHostPort(text: string): HostPort {
   }
   return { host, port };
 }
+
+export function formatHostPort(host: string, port: number): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+}

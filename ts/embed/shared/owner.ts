@@ -9,6 +9,8 @@ import { type Caller, OBSERVE } from '../../kv/auth/access-control.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
 import type { KvNode } from '../../kv/kv-node.js';
 import type { Requester } from '../../kv/requester.js';
+import type { KvService } from '../../kv/service.js';
+import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { encodeError } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
 import { IpcChannel, type IpcMessage, type OwnerStatus, type SerializedError } from './ipc-channel.js';
@@ -78,7 +80,9 @@ export class DirectoryOwner {
   }
 
   #accept(socket: Socket): void {
-    const connection = new IpcConnection(socket, this.node, () => this.#connections.delete(connection));
+    const { service } = this.node;
+    const readMetrics = (): MetricsSnapshot => this.node.metrics();
+    const connection = new IpcConnection(socket, service, readMetrics, () => this.#connections.delete(connection));
     if (this.#connections.add(connection).size > CONNECTIONS_MAX) connection.channel.close();
     else connection.sendControl(this.#lastMessage);
   }
@@ -111,13 +115,15 @@ class IpcConnection implements Requester {
   alive = true;
   readonly channel: IpcChannel;
   readonly #socket: Socket;
-  readonly #node: KvNode;
+  readonly #service: KvService;
+  readonly #readMetrics: () => MetricsSnapshot;
   /** The client's identity and permissions. Undefined if authentication failed. */
   readonly #caller: Caller | undefined;
 
-  constructor(socket: Socket, node: KvNode, onClosed: () => void) {
+  constructor(socket: Socket, service: KvService, readMetrics: () => MetricsSnapshot, onClosed: () => void) {
     this.#socket = socket;
-    this.#node = node;
+    this.#service = service;
+    this.#readMetrics = readMetrics;
     this.channel = new IpcChannel(socket, {
       onFrame: (frame) => this.#onFrame(frame),
       onControlMessage: (controlMessage) => this.#onControlMessage(controlMessage),
@@ -128,11 +134,11 @@ class IpcConnection implements Requester {
     });
     socket.on('drain', () => {
       socket.resume();
-      if (this.alive) node.service.resumeReads();
+      if (this.alive) service.resumeReads();
     });
     // IPC clients have no credentials and no remote address, hence the empty `socket`. The socket file's permissions
     // restrict who can connect.
-    const caller = node.service.access.authenticate({ protocol: 'ipc', socket: {} });
+    const caller = service.access.authenticate({ protocol: 'ipc', socket: {} });
     if (EraftError.is(caller)) {
       this.sendControl({ kind: 'failed', error: serializeError(caller) });
       socket.end();
@@ -164,7 +170,7 @@ class IpcConnection implements Requester {
     const { group, request } = readFrameHeader(frame);
     // `framePermissions` is a function that returns the permissions which a frame requires.
     const rejection = this.#caller.authorize(framePermissions, frame);
-    if (rejection === undefined) this.#node.service.handle(frame, this);
+    if (rejection === undefined) this.#service.handle(frame, this);
     else this.reply(encodeError(rejection, group, request));
   }
 
@@ -172,7 +178,7 @@ class IpcConnection implements Requester {
     if (controlMessage.kind !== 'getMetrics' || this.#caller === undefined) return;
     // `OBSERVE` is the permission to read metrics.
     const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
-    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
+    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#readMetrics() });
     else this.sendControl({ kind: 'metricsError', error: serializeError(rejection) });
   }
 }

@@ -6,6 +6,7 @@
 
 import type { TlsContext } from '../../tls/tls.js';
 import type { RequestMemory } from '../flow-control.js';
+import type { ServerLimits } from '../limits.js';
 
 export type BackendKind = 'uws' | 'ws';
 
@@ -21,26 +22,11 @@ export interface BackendOptions {
    * close code 1009 (too big) with `ws`, and 1006 (abnormal closure) with `uws`.
    */
   readonly frameBytesMax: number;
-  /** A WebSocket connection is closed if its send buffer would exceed this size. */
-  readonly bufferedBytesMax: number;
   /**
-   * A WebSocket connection is closed if more than this many bytes arrive while it is paused (`BackendSocket.pause`).
+   * A backend enforces `socketsMax`, `bufferedBytesMax`, `pausedBytesMax` and the idle and request timeouts. With `ws`,
+   * `httpIdleMs` is also the keep-alive timeout. uWebSockets.js has a fixed one of 8 to 12 s.
    */
-  readonly pausedBytesMax: number;
-  /**
-   * A WebSocket connection is closed if nothing, not even a pong, arrives for this long. uWebSockets.js requires a
-   * multiple of 4, from 8 to 960.
-   */
-  readonly idleSeconds: number;
-  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. */
-  readonly socketsMax: number;
-  /**
-   * An HTTP connection is closed if the client reads no part of a response for this long. With `ws`, this is also the
-   * keep-alive timeout. uWebSockets.js has a fixed keep-alive timeout of 8 to 12 s.
-   */
-  readonly httpIdleMs: number;
-  /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
-  readonly httpRequestMs: number;
+  readonly limits: ServerLimits;
   /**
    * The server-wide memory limit for requests. Partly received bodies and the queued frames of paused connections count
    * against it.

@@ -12,7 +12,7 @@ interface BodySink {
   abort(cause?: unknown): void;
 }
 
-export class BodyReader {
+export class BodyCollector {
   readonly #memory: RequestMemory;
   readonly #timeoutMs: number;
 

@@ -3,7 +3,7 @@
 // `cork(action)` combines the writes of `action` into one system call.
 import { STATUS_CODES } from 'node:http';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import type { BodyReader } from './body.js';
+import type { BodyCollector } from './body.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
 export class UwsBackendRequest implements BackendRequest {
@@ -15,10 +15,10 @@ export class UwsBackendRequest implements BackendRequest {
   readonly #headers = new Map<string, string>();
   readonly #nativeResponse: UwsResponse;
   readonly #response: UwsBackendResponse;
-  readonly #bodyReader: BodyReader;
+  readonly #bodyCollector: BodyCollector;
 
   /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
-  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, bodyReader: BodyReader) {
+  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, bodyCollector: BodyCollector) {
     this.method = request.getCaseSensitiveMethod();
     this.path = request.getUrl();
     this.query = request.getQuery() ?? '';
@@ -31,7 +31,7 @@ export class UwsBackendRequest implements BackendRequest {
     this.hasConflictingLengths = hasConflictingLengths;
     this.#nativeResponse = native;
     this.#response = response;
-    this.#bodyReader = bodyReader;
+    this.#bodyCollector = bodyCollector;
   }
 
   /** The client's IP address, or '' after a disconnect. */
@@ -44,7 +44,7 @@ export class UwsBackendRequest implements BackendRequest {
   }
 
   body(bytesMax: number): Promise<Uint8Array> {
-    return this.#bodyReader.read(this.header('content-length'), bytesMax, (body) => {
+    return this.#bodyCollector.read(this.header('content-length'), bytesMax, (body) => {
       this.#response.setAbortListener(() => body.abort());
       this.#nativeResponse.onData((chunk, isLast) => {
         // Copy the chunk, because it is valid only during this callback.

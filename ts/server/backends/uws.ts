@@ -12,9 +12,11 @@ import { type AddressInfo, createServer } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
 import type { TlsContext } from '../../tls/tls.js';
+import type { RequestMemory } from '../flow-control.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import type { ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
-import { BodyReader } from './body.js';
+import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
 import { statusLine, UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
 import {
@@ -62,7 +64,8 @@ class UwsBackend implements HttpBackend {
   readonly #apps = new Map<UwsApp, { sockets: number }>();
   #stopWatchingTls: (() => void) | undefined;
   readonly #options: BackendOptions;
-  readonly #bodyReader: BodyReader;
+  readonly #limits: ServerLimits;
+  readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
   #listenSocket: unknown;
   #port = 0;
@@ -71,14 +74,16 @@ class UwsBackend implements HttpBackend {
 
   constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers) {
     this.#uws = uws;
+    const { limits } = options;
     this.#options = options;
-    this.#bodyReader = new BodyReader(options.requestMemory, options.httpRequestMs);
+    this.#limits = limits;
+    this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
     this.#handlers = handlers;
     this.#app = this.#newApp();
   }
 
   #newApp(): UwsApp {
-    const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
+    const [uws, options, limits, handlers] = [this.#uws, this.#options, this.#limits, this.#handlers];
     const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
@@ -86,9 +91,9 @@ class UwsBackend implements HttpBackend {
     app.filter((response, change) => this.#onSocketCountChange(appStats, response, change));
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
-      maxBackpressure: options.bufferedBytesMax,
+      maxBackpressure: limits.bufferedBytesMax,
       closeOnBackpressureLimit: true,
-      idleTimeout: options.idleSeconds,
+      idleTimeout: limits.idleSeconds,
       sendPingsAutomatically: true,
       compression: uws.DISABLED,
       upgrade: (response, request, context) => this.#upgrade(response, request, context),
@@ -110,12 +115,9 @@ class UwsBackend implements HttpBackend {
       },
     });
     return app.any('/*', (response, request) => {
-      const backendResponse = new UwsBackendResponse(
-        response,
-        request.getCaseSensitiveMethod() === 'HEAD',
-        options.httpIdleMs,
-      );
-      const backendRequest = new UwsBackendRequest(request, response, backendResponse, this.#bodyReader);
+      const isHead = request.getCaseSensitiveMethod() === 'HEAD';
+      const backendResponse = new UwsBackendResponse(response, isHead, limits.httpIdleMs);
+      const backendRequest = new UwsBackendRequest(request, response, backendResponse, this.#bodyCollector);
       if (backendRequest.hasConflictingLengths)
         backendResponse.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
       else handlers.onRequest(backendRequest, backendResponse);
@@ -183,7 +185,7 @@ class UwsBackend implements HttpBackend {
   #onSocketCountChange(appStats: { sockets: number }, response: UwsResponse, change: number): void {
     appStats.sockets += change;
     this.#socketCount += change;
-    if (change > 0 && this.#socketCount > this.#options.socketsMax) response.close();
+    if (change > 0 && this.#socketCount > this.#limits.socketsMax) response.close();
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
@@ -197,8 +199,9 @@ class UwsBackend implements HttpBackend {
         .end(rejection.body, /* closeConnection */ true);
       return;
     }
+    const authorization = request.getHeader('authorization');
     response.upgrade(
-      { connection: new UwsConnection(this.#options, request.getHeader('authorization')) },
+      { connection: new UwsConnection(this.#limits.pausedBytesMax, this.#options.requestMemory, authorization) },
       request.getHeader('sec-websocket-key'),
       request.getHeader('sec-websocket-protocol'),
       request.getHeader('sec-websocket-extensions'),
@@ -244,7 +247,7 @@ class UwsConnection implements BackendSocket {
   #ws: UwsSocket<UserData> | undefined;
   #events: ConnectionEvents | undefined;
 
-  constructor({ pausedBytesMax, requestMemory }: BackendOptions, authorization: string) {
+  constructor(pausedBytesMax: number, requestMemory: RequestMemory, authorization: string) {
     this.authorization = authorization;
     this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, isBinary) =>
       this.#events?.onFrame(bytes, isBinary),

@@ -4,7 +4,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { splitOnce } from '../http/parse.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
-import type { BodyReader } from './body.js';
+import type { BodyCollector } from './body.js';
 
 export class WsBackendRequest implements BackendRequest {
   readonly method: string;
@@ -13,12 +13,12 @@ export class WsBackendRequest implements BackendRequest {
   /** The common name of the client's verified TLS certificate. */
   readonly certificate: string | undefined;
   readonly #request: IncomingMessage;
-  readonly #bodyReader: BodyReader;
+  readonly #bodyCollector: BodyCollector;
 
-  constructor(request: IncomingMessage, bodyReader: BodyReader, certificate?: string) {
+  constructor(request: IncomingMessage, bodyCollector: BodyCollector, certificate?: string) {
     this.certificate = certificate;
     this.#request = request;
-    this.#bodyReader = bodyReader;
+    this.#bodyCollector = bodyCollector;
     this.method = request.method ?? '';
     [this.path, this.query] = splitOnce(request.url ?? '', '?');
   }
@@ -35,7 +35,7 @@ export class WsBackendRequest implements BackendRequest {
 
   body(bytesMax: number): Promise<Uint8Array> {
     const request = this.#request;
-    return this.#bodyReader.read(this.header('content-length'), bytesMax, (body) => {
+    return this.#bodyCollector.read(this.header('content-length'), bytesMax, (body) => {
       request.on('data', (chunk: Buffer) => body.append(chunk));
       request.on('end', () => body.end());
       request.on('error', (cause) => body.abort(cause));

@@ -5,9 +5,11 @@ import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
+import type { RequestMemory } from '../flow-control.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import type { ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
-import { BodyReader } from './body.js';
+import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
 
@@ -44,7 +46,8 @@ export async function openWsBackend(options: BackendOptions, handlers: BackendHa
 class WsBackend implements HttpBackend {
   readonly kind = 'ws';
   readonly #options: BackendOptions;
-  readonly #bodyReader: BodyReader;
+  readonly #limits: ServerLimits;
+  readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
@@ -59,20 +62,22 @@ class WsBackend implements HttpBackend {
   #closed: Promise<void> | undefined;
 
   constructor(options: BackendOptions, handlers: BackendHandlers) {
+    const { limits } = options;
     this.#options = options;
-    this.#bodyReader = new BodyReader(options.requestMemory, options.httpRequestMs);
+    this.#limits = limits;
+    this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
     this.#handlers = handlers;
     this.#http = createServer<typeof IncomingMessage>({
       IncomingMessage: WebSocketOnlyUpgradeMessage,
       maxHeaderSize: HEADER_BYTES_MAX,
       headersTimeout: HEADER_TIMEOUT_MS,
       // This timeout covers request bodies that no handler reads. Bodies that are read have their own, `httpRequestMs`.
-      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * options.httpRequestMs),
-      keepAliveTimeout: options.httpIdleMs,
+      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * limits.httpRequestMs),
+      keepAliveTimeout: limits.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
       noDelay: true,
     });
-    this.#http.maxConnections = options.socketsMax;
+    this.#http.maxConnections = limits.socketsMax;
     this.#webSocketServer = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -83,12 +88,12 @@ class WsBackend implements HttpBackend {
       // Without TLS there is no certificate, so the lookup is skipped.
       const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
       handlers.onRequest(
-        new WsBackendRequest(request, this.#bodyReader, certificate),
+        new WsBackendRequest(request, this.#bodyCollector, certificate),
         this.#trackResponse(request.socket, response),
       );
     });
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#livenessTimer = setInterval(() => this.#checkLiveness(), (options.idleSeconds * 1_000) / 2);
+    this.#livenessTimer = setInterval(() => this.#checkLiveness(), (limits.idleSeconds * 1_000) / 2);
     this.#livenessTimer.unref();
   }
 
@@ -121,7 +126,7 @@ class WsBackend implements HttpBackend {
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       // Limits the connections that are still in their TLS handshake.
-      pendingMax: this.#options.socketsMax / 4,
+      pendingMax: this.#limits.socketsMax / 4,
       onAccepted: (socket) => {
         this.#certificateNames.set(socket, authenticatedClientName(socket));
         for (const listener of httpListeners) listener.call(this.#http, socket);
@@ -166,7 +171,7 @@ class WsBackend implements HttpBackend {
       this.#pendingResponses.set(socket, responses);
       pending = responses;
     }
-    const backendResponse = new WsBackendResponse(socket, response, this.#options.httpIdleMs, pending);
+    const backendResponse = new WsBackendResponse(socket, response, this.#limits.httpIdleMs, pending);
     pending.add(backendResponse);
     return backendResponse;
   }
@@ -177,7 +182,7 @@ class WsBackend implements HttpBackend {
       socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
       return;
     }
-    const upgrade = new WsBackendRequest(request, this.#bodyReader, authenticatedClientName(request.socket));
+    const upgrade = new WsBackendRequest(request, this.#bodyCollector, authenticatedClientName(request.socket));
     const rejection =
       upgrade.path === this.#options.webSocketPath
         ? this.#handlers.checkUpgrade(upgrade)
@@ -189,7 +194,7 @@ class WsBackend implements HttpBackend {
       return;
     }
     this.#webSocketServer.handleUpgrade(request, socket, head, (ws) => {
-      const connection = new WsConnection(ws, socket, this.#options, request);
+      const connection = new WsConnection(ws, socket, upgrade, this.#limits, this.#options.requestMemory);
       this.#connections.add(connection);
       ws.once('close', () => this.#connections.delete(connection));
       connection.attach(this.#handlers.onOpen(connection));
@@ -220,16 +225,16 @@ class WsConnection implements BackendSocket {
   #events: ConnectionEvents | undefined;
   #receivedSinceCheck = true;
 
-  constructor(ws: WebSocket, socket: Duplex, options: BackendOptions, request: IncomingMessage) {
+  constructor(ws: WebSocket, socket: Duplex, request: WsBackendRequest, limits: ServerLimits, memory: RequestMemory) {
     this.#ws = ws;
     this.#socket = socket;
-    this.#bufferedBytesMax = options.bufferedBytesMax;
-    this.#inbox = new FrameInbox(options.pausedBytesMax, options.requestMemory, (bytes, isBinary) =>
+    this.#bufferedBytesMax = limits.bufferedBytesMax;
+    this.#inbox = new FrameInbox(limits.pausedBytesMax, memory, (bytes, isBinary) =>
       this.#events?.onFrame(bytes, isBinary),
     );
-    this.remote = request.socket.remoteAddress ?? '';
-    this.authorization = request.headers.authorization ?? '';
-    this.certificate = authenticatedClientName(request.socket);
+    this.remote = request.remote;
+    this.authorization = request.header('authorization');
+    this.certificate = request.certificate;
     this.#onWritten = () => {
       if (this.#isOpen) this.#events?.onDrain();
     };

@@ -149,6 +149,6 @@ export function jsonResponse(status: number, body: unknown, headers: ResponseHea
   };
 }
 
-export function textResponse(status: number, body: string, headers: ResponseHeaders = {}): HttpResponse {
-  return { status, headers: { 'Content-Type': 'text/plain; charset=utf-8', ...headers }, body };
+export function textResponse(status: number, body: string): HttpResponse {
+  return { status, headers: { 'Content-Type': 'text/plain; charset=utf-8' }, body };
 }

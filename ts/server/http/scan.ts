@@ -35,11 +35,9 @@ export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpRespon
   // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
   // at the range's lower bound is checked. '' is the start of the key space.
   exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
-  let hasSentHeaders = false;
   try {
     for await (const page of kv.scan({ ...options, signal }).pages()) {
-      if (!hasSentHeaders) response.start(200, HEADERS);
-      hasSentHeaders = true;
+      if (!response.started) response.start(200, HEADERS);
       let lines = '';
       for (const { key, value, revision } of page) {
         lines += `${JSON.stringify(jsonEntry({ key, value: options.keysOnly ? undefined : value, revision }))}\n`;
@@ -51,12 +49,12 @@ export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpRespon
       if (response.aborted) return undefined;
     }
   } catch (error) {
-    if (!hasSentHeaders) throw error;
+    if (!response.started) throw error;
     const { body } = errorResponse(error);
     response.abortStream(`{"error":${String(body).trim()}}\n`);
     return undefined;
   }
-  if (!hasSentHeaders) return { status: 200, headers: HEADERS, body: '' };
+  if (!response.started) return { status: 200, headers: HEADERS, body: '' };
   response.end();
   return undefined;
 }

@@ -1,6 +1,6 @@
 // The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
 // idempotent-writer.ts handles requests that have one.
-import { type JsonBytes, toJsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import type { CallOptions, Condition, KeyValue, Operation } from '../../client/key-value.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { HttpProblem } from './problem.js';
@@ -72,16 +72,9 @@ export function keyValueWriter(kv: KeyValue): Writer {
   };
 }
 
-export interface JsonEntry {
-  readonly key: JsonBytes;
-  readonly value?: JsonBytes;
-  readonly revision: number;
-}
-
-export function jsonEntry({ key, value, revision }: CurrentEntry): JsonEntry {
-  return value === undefined
-    ? { key: toJsonBytes(key), revision }
-    : { key: toJsonBytes(key), value: toJsonBytes(value), revision };
+/** JSON.stringify omits an undefined `value`. */
+export function jsonEntry({ key, value, revision }: CurrentEntry): object {
+  return { key: toJsonBytes(key), value: value && toJsonBytes(value), revision };
 }
 
 /**

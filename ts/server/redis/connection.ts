@@ -19,7 +19,7 @@ import { errorReply, type Reply } from './replies.js';
 import { estimateMemoryBytes, RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import type { RedisStats } from './stats.js';
-import type { TimeSlicer } from './time-slicer.js';
+import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
@@ -91,7 +91,7 @@ export class RedisConnection implements SessionConnection {
   /** Sent after the last reply. */
   #protocolError: Reply | undefined;
   #isPumpScheduled = false;
-  #isWaitingForFairShare = false;
+  readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
 
@@ -106,6 +106,7 @@ export class RedisConnection implements SessionConnection {
     this.#timeSlicer = timeSlicer;
     this.#stats = stats;
     this.#clock = clock;
+    this.#mustWait = fairShareThrottle(clock, this.#pump);
     this.#logger = logger;
     this.#onMemoryGrowth = onMemoryGrowth;
     this.session = openSession(this);
@@ -249,7 +250,7 @@ export class RedisConnection implements SessionConnection {
   #startQueued(): void {
     // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
     if (this.#activeOrdering === 'read' || this.#timeSlicer.isExhausted) return;
-    if (this.#queued.length === 0 || this.#waitForFairShare()) return;
+    if (this.#queued.length === 0 || this.#mustWait(this.session.caller?.fairShare)) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
       if (
@@ -274,19 +275,6 @@ export class RedisConnection implements SessionConnection {
       if (this.#timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
-  }
-
-  /** Returns true if the user has done more than its share of work. `#pump` then runs again when it may continue. */
-  #waitForFairShare(): boolean {
-    const delayMs = this.session.caller?.fairShare?.workDelayMs ?? 0;
-    if (delayMs > 0 && !this.#isWaitingForFairShare) {
-      this.#isWaitingForFairShare = true;
-      this.#clock.after(delayMs, () => {
-        this.#isWaitingForFairShare = false;
-        this.#pump();
-      });
-    }
-    return delayMs > 0;
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {

@@ -9,6 +9,7 @@ import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import { type FairShare, SCRIPT_WORK_MAX } from '../../kv/auth/quota.js';
 import { RedisError } from './replies.js';
+import { fairShareThrottle } from './time-slicer.js';
 
 const BATCHES_IN_FLIGHT_MAX = 4;
 const EXPENSIVE_BATCH_WORK = SCRIPT_WORK_MAX / 2;
@@ -57,10 +58,11 @@ class ScriptQueue {
   #window = 1;
   /** The batch that further scripts may join, until the current synchronous run of code ends. */
   #openBatch: Batch | undefined;
-  #isTimerSet = false;
+  readonly #mustWait: (fairShare: FairShare) => boolean;
 
   constructor(fairShare: FairShare, clock: Clock) {
     this.#fairShare = fairShare;
+    this.#mustWait = fairShareThrottle(clock, () => this.#submitWaiting());
     this.#clock = clock;
   }
 
@@ -93,7 +95,7 @@ class ScriptQueue {
 
   /** Returns undefined if `execution` has to wait. `#submitWaiting` is then certain to be called later. */
   #trySubmit<Result extends Work>(execution: Execution<Result>): Promise<Result> | undefined {
-    const batch = this.#waitForFairShare() ? undefined : this.#batchFor(execution);
+    const batch = this.#mustWait(this.#fairShare) ? undefined : this.#batchFor(execution);
     if (batch === undefined) return undefined;
     batch.scripts++;
     batch.unfinished++;
@@ -110,18 +112,6 @@ class ScriptQueue {
       },
     );
     return result;
-  }
-
-  #waitForFairShare(): boolean {
-    const delayMs = this.#fairShare.workDelayMs;
-    if (delayMs > 0 && !this.#isTimerSet) {
-      this.#isTimerSet = true;
-      this.#clock.after(delayMs, () => {
-        this.#isTimerSet = false;
-        this.#submitWaiting();
-      });
-    }
-    return delayMs > 0;
   }
 
   #batchFor({ isCrossShard, bytes }: Execution<Work>): Batch | undefined {

@@ -13,7 +13,7 @@ import { type FrameService, LocalTransport } from '../../client/local-transport.
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import type { TlsContext } from '../../tls/tls.js';
-import { type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
+import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
 import { Authenticator } from './authenticator.js';
 import { Broker } from './broker.js';
 import type { Commands } from './command.js';
@@ -94,8 +94,6 @@ export class RedisServer {
   readonly stats = new RedisStats();
   readonly #addresses: RedisAddresses;
   readonly #options: RedisServerOptions;
-  /** Its timers do not keep the process running. */
-  readonly #clock: Clock;
   readonly #connections = new Set<RedisConnection>();
   readonly #server: Server;
   #port = 0;
@@ -108,7 +106,6 @@ export class RedisServer {
       throw new EraftError('ERAFT_CONFIG', 'redisMasterName must have 1 to 128 ASCII characters, without spaces');
     this.#addresses = addresses;
     this.#options = options;
-    this.#clock = options.clock;
     this.#server = options.createTcpServer({
       noDelay: true,
       allowHalfOpen: true,
@@ -139,7 +136,7 @@ export class RedisServer {
 
   /** The listening address as host:port. */
   get address(): string {
-    return this.#formatAddress(this.#addresses.listen.host);
+    return formatHostPort(this.#addresses.listen.host, this.#port);
   }
 
   /** Starts serving commands, once the node has recovered its data. */
@@ -169,7 +166,7 @@ export class RedisServer {
       new RedisConnection(socket, { dispatcher, timeSlicer, stats, clock, logger, openSession, onMemoryGrowth });
     this.#attached = { service, store, connect };
     const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
-    const redisAddress = advertise ?? this.#formatAddress((advertisedHostPort ?? listen).host);
+    const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
     service.setExtraStatusFields(
       (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
@@ -188,17 +185,14 @@ export class RedisServer {
     this.#attached?.service.setExtraStatusFields(() => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
-    const drainTimer = this.#clock.after(this.#options.drainMs, () => {
+    const { clock, drainMs } = this.#options;
+    const drainTimer = clock.after(drainMs, () => {
       for (const connection of this.#connections) connection.destroy();
     });
     await closed;
     drainTimer.cancel();
     // All connections are closed, so the internal client need not wait for its pending calls.
     await this.#attached?.store.close({ timeoutMs: 1 });
-  }
-
-  #formatAddress(host: string): string {
-    return `${host.includes(':') ? `[${host}]` : host}:${this.#port}`;
   }
 
   #accept(socket: Socket): void {

@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/clock.js';
+import type { FairShare } from '../../kv/auth/quota.js';
 
 const SLICE_MS = 4;
 
@@ -65,4 +66,20 @@ export class TimeSlicer {
       if (this.#deferred.size > 0) this.#scheduleTurnEnd();
     });
   }
+}
+
+/** The returned check is true if a user has done more than its share of work. `resume` is called when it may go on. */
+export function fairShareThrottle(clock: Clock, resume: () => void): (fairShare: FairShare | undefined) => boolean {
+  let isTimerSet = false;
+  return (fairShare) => {
+    const delayMs = fairShare?.workDelayMs ?? 0;
+    if (delayMs > 0 && !isTimerSet) {
+      isTimerSet = true;
+      clock.after(delayMs, () => {
+        isTimerSet = false;
+        resume();
+      });
+    }
+    return delayMs > 0;
+  };
 }
