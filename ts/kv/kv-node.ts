@@ -258,7 +258,7 @@ export class KvNode {
    */
   transferLeadership(): Promise<boolean> {
     const { cluster } = this.#multiRaft;
-    const leading = cluster.replicas.filter((replica) => replica.role === 'leader');
+    const leading = this.#multiRaft.replicas.filter((replica) => replica.role === 'leader');
     // `transferLeadership` chooses a follower, and returns whether it started a transfer.
     const transferring = cluster.failure === null ? leading.filter((replica) => replica.transferLeadership()) : [];
     if (transferring.length === 0) return Promise.resolve(false);
@@ -278,7 +278,7 @@ export class KvNode {
         else this.#clock.after(TRANSFER_POLL_MS, poll);
       };
       // Wake the replicas, so that they send the messages of the transfers.
-      for (const replica of cluster.replicas) replica.schedule();
+      for (const replica of this.#multiRaft.replicas) replica.schedule();
       poll();
     });
   }

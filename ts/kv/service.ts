@@ -153,7 +153,7 @@ export class KvService implements MultiRaftService {
     const { random, logger, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.tuning;
     const { stateMachine } = storage;
-    const { cluster, tags, bufferPool, wallClocks } = multiRaft;
+    const { cluster, tags, bufferPool, wallClocks, metaReplica } = multiRaft;
     const turns: TurnRequests = multiRaft;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
@@ -177,7 +177,7 @@ export class KvService implements MultiRaftService {
     this.#router = router;
     this.#client = client;
     this.#dispatcher = dispatcher;
-    this.#handshakes = new HandshakeHandler({ cluster, clock, router, leaders, inflightBatchesMax });
+    this.#handshakes = new HandshakeHandler({ cluster, metaReplica, clock, router, leaders, inflightBatchesMax });
 
     // ---- Shards
     const shards = this.#shards;
@@ -185,7 +185,7 @@ export class KvService implements MultiRaftService {
     const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedBudget);
     const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
     const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
-    const participant = new SnapshotParticipant(cluster, client, stateMachine, clock, () => turns.requestTurn());
+    const participant = new SnapshotParticipant(multiRaft, client, stateMachine, clock, () => turns.requestTurn());
     const coordinator = new SnapshotCoordinator(cluster, client, participant, clock, random);
     const crossShardSnapshots = new CrossShardSnapshotHandler({
       cluster,
@@ -234,8 +234,12 @@ export class KvService implements MultiRaftService {
       (command) => multiRaft.sendPlacementCommand(command),
     );
     const { bootstrapId } = storage.identity;
-    const members = new MembershipHandler({ cluster, network, tls, clock, dispatcher }, this.#placement, bootstrapId);
-    const autopilot = new Autopilot({ cluster, network, clock, logger, limits }, this.#placement);
+    const members = new MembershipHandler(
+      { cluster, metaReplica, network, tls, clock, dispatcher },
+      this.#placement,
+      bootstrapId,
+    );
+    const autopilot = new Autopilot({ cluster, metaReplica, network, clock, logger, limits }, this.#placement);
     this.#statusCollector = this.#createStatusCollector(splitter);
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 

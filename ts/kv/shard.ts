@@ -1,5 +1,5 @@
 import { EraftError } from '../base/errors.js';
-import type { PendingRecord } from '../multiraft/log/proposals.js';
+import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
 import type { KeyExpiry } from './expiry.js';
 import type { PendingRequest } from './pending-request.js';

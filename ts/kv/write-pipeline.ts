@@ -2,7 +2,7 @@ import type { Clock } from '../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
-import type { PendingRecord } from '../multiraft/log/proposals.js';
+import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import { COMMAND, hasCommandKind } from '../proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';

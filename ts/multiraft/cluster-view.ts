@@ -7,7 +7,7 @@ import type { Admission } from './membership/admission.js';
 import type { Membership, MembershipState } from './membership/membership.js';
 import type { LinkMonitor } from './peers/link-monitor.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
-import type { ReplicaHandle } from './replica-handle.js';
+import type { ReplicaView } from './replica-handle.js';
 import type { Scheduler } from './scheduler.js';
 import type { ReplicaLifecycle } from './shards/lifecycle.js';
 import type { Quiescence } from './shards/quiescence.js';
@@ -54,7 +54,7 @@ export class ClusterView {
   readonly hasBrokenLink: (node: number) => boolean;
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  readonly metaReplica: ReplicaHandle;
+  readonly metaReplica: ReplicaView;
   readonly electionTimeoutMs: number;
   readonly #sources: ClusterViewSources;
 
@@ -95,12 +95,12 @@ export class ClusterView {
   }
 
   /** All replicas on this node. */
-  get replicas(): readonly ReplicaHandle[] {
+  get replicas(): readonly ReplicaView[] {
     return [...this.#sources.scheduler.all];
   }
 
   /** Returns the local replica of a group, or undefined if this node has none. */
-  find(groupId: number): ReplicaHandle | undefined {
+  find(groupId: number): ReplicaView | undefined {
     return this.#sources.scheduler.find(groupId);
   }
 

@@ -10,8 +10,8 @@ import type { Role } from '../raft/ready.js';
 import type { PendingRecord } from './log/staging.js';
 import type { MembershipChanges } from './membership/changes.js';
 
-/** What the service can ask of one Raft group's replica on this node. */
-export interface ReplicaHandle {
+/** The state of one Raft group's replica on this node. Reading it has no effects. */
+export interface ReplicaView {
   readonly groupId: number;
   readonly replicaId: ReplicaId;
   readonly role: Role;
@@ -60,9 +60,13 @@ export interface ReplicaHandle {
   termAt(index: number): number;
   /** Returns a copy of the rarely needed parts of the state. */
   status(): ReplicaStatus;
+  followerProgress(): readonly ProgressStatus[];
+  healthOf(member: ReplicaId): Health;
+  isCaughtUp(member: ReplicaId): boolean;
+}
 
-  // ---- Writes and reads
-
+/** What the service can ask of a replica. */
+export interface ReplicaHandle extends ReplicaView {
   /**
    * Copies the validated batch `bytes[start, end)` into the next log entry, and schedules the replica.
    * `ReplicaListener.onProposed` or `onNotProposed` reports the outcome.
@@ -97,9 +101,11 @@ export interface ReplicaHandle {
   readonly changes: MembershipChanges;
   /** Starts a leadership transfer, by default to the best follower. Returns false if it cannot take over now. */
   transferLeadership(transferee?: ReplicaId): boolean;
-  followerProgress(): readonly ProgressStatus[];
-  healthOf(member: ReplicaId): Health;
-  isCaughtUp(member: ReplicaId): boolean;
+}
+
+export interface LocalReplicas {
+  readonly nodeId: number;
+  find(groupId: number): ReplicaHandle | undefined;
 }
 
 export interface ReplicaStatus {

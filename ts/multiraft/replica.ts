@@ -265,7 +265,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#commitPiggyback.stop();
   }
 
-  // ---- State. `ReplicaHandle` documents the members that the service uses.
+  // ---- State. `ReplicaView` documents the members that the service uses.
 
   get replicaId(): ReplicaId {
     return this.#raft.id;

@@ -111,8 +111,8 @@ export class FollowerState {
   //          only committed entries, so a new term does not cancel the installation.
   // Assumes: during the installation, appends are treated as heartbeats, no entries are emitted to be applied, and the
   //          replica does not campaign, because it could win with a log that is being dropped. The installation is
-  //          emitted only once the term is durable; otherwise a crash could leave a log whose last term exceeds the term
-  //          on disk.
+  //          emitted only once the term is durable; otherwise a crash could leave a log whose last term exceeds the
+  //          term on disk.
   // Tested:  transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts, after every step.
   /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {

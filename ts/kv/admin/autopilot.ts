@@ -5,6 +5,7 @@ import { mayVote } from '../../base/labels.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { type MemberStep, type PlanMember, planMembers } from '../../placement/voters.js';
 import { confStateOf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import type { Network } from '../../transport/network.js';
@@ -14,6 +15,7 @@ const CHECK_INTERVAL_MS = 200;
 
 interface AutopilotDeps {
   readonly cluster: ClusterView;
+  readonly metaReplica: ReplicaHandle;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -47,11 +49,11 @@ export class Autopilot {
   }
 
   tick(now: number): void {
-    const { cluster, limits } = this.#deps;
+    const { metaReplica, limits } = this.#deps;
     if (limits.autopilotDelayMs < 0 || now - this.#checkedAt < CHECK_INTERVAL_MS) return;
     this.#checkedAt = now;
     this.#observeLearners(now);
-    const step = cluster.metaReplica.changes.isEmpty ? this.#plan() : undefined;
+    const step = metaReplica.changes.isEmpty ? this.#plan() : undefined;
     if (step !== undefined) this.#start(step);
   }
 
@@ -109,14 +111,14 @@ export class Autopilot {
   }
 
   #start(step: MemberStep): void {
-    const { cluster, logger } = this.#deps;
+    const { metaReplica, logger } = this.#deps;
     const isWanted = (): boolean => isDeepStrictEqual(this.#plan(), step);
-    cluster.metaReplica.changes.request(step, isWanted, (outcome) => {
+    metaReplica.changes.request(step, isWanted, (outcome) => {
       if (EraftError.is(outcome)) return; // The next check, on this leader or the next, plans again.
       if (step.type === 'moveVote')
         logger.warn(`node ${step.to} now votes in place of node ${step.from}`, { event: 'vote-moved' });
       else logger.warn(`removed node ${step.id}: it is unreachable and never caught up`, { event: 'join-abandoned' });
     });
-    cluster.metaReplica.schedule();
+    metaReplica.schedule();
   }
 }

@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { type GroupConf, isDiverged, ROLE } from '../../proto/group-conf.js';
 import {
@@ -33,6 +34,7 @@ const DRAIN_POLL_MS = 100;
 
 interface MembershipHandlerDeps {
   readonly cluster: ClusterView;
+  readonly metaReplica: ReplicaHandle;
   readonly network: Network;
   readonly tls: TlsContext | undefined;
   readonly clock: Clock;
@@ -102,7 +104,7 @@ export class MembershipHandler {
   }
 
   #propose(request: MembershipChange, pending: PendingRequest): void {
-    const { metaReplica } = this.#deps.cluster;
+    const { metaReplica } = this.#deps;
     const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
     metaReplica.changes.request(
       // A join replaces an unreachable learner that has the same address, but only if that learner hosts no shards.
@@ -124,7 +126,7 @@ export class MembershipHandler {
 
   /** Validates first, so that a node is not drained for a change that is invalid or would lack a quorum. */
   #startRemoval(request: Removal, pending: PendingRequest): void {
-    const { metaReplica } = this.#deps.cluster;
+    const { metaReplica } = this.#deps;
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     metaReplica.changes.dryRun(request, isWanted, (outcome) => {
       if (EraftError.is(outcome)) pending.reject(outcome);
@@ -199,12 +201,12 @@ export class MembershipHandler {
         'ERAFT_BAD_REQUEST',
         `cannot transfer leadership to node ${id}: its data has diverged. Rebuild it first: eraft shard rebuild 1 ${id}`,
       );
-    if (!cluster.metaReplica.transferLeadership(id))
+    if (!this.#deps.metaReplica.transferLeadership(id))
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
         `cannot transfer leadership to node ${id}: it is unreachable or lagging`,
       );
-    cluster.metaReplica.schedule();
+    this.#deps.metaReplica.schedule();
   }
 
   #reply(pending: PendingRequest, conf: GroupConf): void {

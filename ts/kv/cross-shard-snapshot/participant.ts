@@ -1,10 +1,10 @@
 // Runs the steps of cross-shard snapshots on the shards that this node leads: turns steps, applied entries and timeouts
 // into events for the state machine in participant-state.ts, and performs its effects.
+
 import { prefixEnd } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handle.js';
 import {
   type HexKeyRange,
   type PinnedShard,
@@ -69,7 +69,7 @@ interface ApplyWait {
 }
 
 export class SnapshotParticipant {
-  readonly #cluster: ClusterView;
+  readonly #replicas: LocalReplicas;
   readonly #client: InternalClient;
   readonly #stateMachine: StateMachine;
   readonly #clock: Clock;
@@ -81,13 +81,13 @@ export class SnapshotParticipant {
   readonly #coordinatorSeenAt = new Map<number, number>();
 
   constructor(
-    cluster: ClusterView,
+    replicas: LocalReplicas,
     client: InternalClient,
     stateMachine: StateMachine,
     clock: Clock,
     requestTurn: () => void,
   ) {
-    this.#cluster = cluster;
+    this.#replicas = replicas;
     this.#client = client;
     this.#stateMachine = stateMachine;
     this.#clock = clock;
@@ -116,7 +116,7 @@ export class SnapshotParticipant {
     await this.#waitUntil(leadership, this.#clock.now() + BARRIER_TIMEOUT_MS, () => replica.appliedIndex >= lastIndex);
     const range = this.#rangeOf(group);
     return this.#reply({
-      shards: range === undefined ? [] : [{ group, node: this.#cluster.nodeId, ...range }],
+      shards: range === undefined ? [] : [{ group, node: this.#replicas.nodeId, ...range }],
       locks: locksOnKeysOf(group, this.#stateMachine.transactionLocks(group)),
     });
   }
@@ -140,7 +140,7 @@ export class SnapshotParticipant {
         this.#assertCapacity(id);
         // An established leader has applied everything that it had applied at the probe, even after a restart.
         for (const { group } of step.shards)
-          if (this.#cluster.find(group)?.isEstablishedLeader !== true) throw leaderChangedError(group);
+          if (this.#replicas.find(group)?.isEstablishedLeader !== true) throw leaderChangedError(group);
         break;
       case 'validate':
         await this.#dispatch(snapshot, { ...step, grownGroup: findGrownGroup(snapshot) });
@@ -159,7 +159,7 @@ export class SnapshotParticipant {
   }
 
   #reply(fields: Partial<StepReply>): StepReply {
-    const node = this.#cluster.nodeId;
+    const node = this.#replicas.nodeId;
     return { node, activeCoordinators: this.#coordinatorSeenAt.size, shards: [], locks: [], ...fields };
   }
 
@@ -307,7 +307,7 @@ export class SnapshotParticipant {
   }
 
   #requireLeadership(group: number): Leadership {
-    const replica = this.#cluster.find(group);
+    const replica = this.#replicas.find(group);
     if (replica?.role !== 'leader') throw leaderChangedError(group);
     return { replica, term: replica.term };
   }

@@ -2,6 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -19,6 +20,7 @@ interface WaitingHello {
 
 interface HandshakeHandlerDeps {
   readonly cluster: ClusterView;
+  readonly metaReplica: ReplicaHandle;
   readonly clock: Clock;
   readonly router: Router;
   readonly leaders: LeaderTracker;
@@ -56,8 +58,8 @@ export class HandshakeHandler {
    * if the id is known or there was nothing to apply.
    */
   applyNowIfNotFormed(): boolean {
-    const { membership, metaReplica } = this.#deps.cluster;
-    if (membership.clusterId !== '' || !metaReplica.hasEntriesToApply) return false;
+    const { cluster, metaReplica } = this.#deps;
+    if (cluster.membership.clusterId !== '' || !metaReplica.hasEntriesToApply) return false;
     metaReplica.applyNow();
     return true;
   }

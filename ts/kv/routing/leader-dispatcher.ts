@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { replicaOnNode } from '../../multiraft/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { copySlice } from '../../proto/table-reader.js';
@@ -12,7 +12,7 @@ import { PeerRequester } from './peer-requesters.js';
 import type { Router } from './router.js';
 
 /** What tells this node where a group's leader is: a local replica, or else the group's id in the shard map. */
-type Route = ReplicaHandle | number;
+type Route = ReplicaView | number;
 
 interface QueuedRequest {
   readonly frame: Uint8Array;
@@ -52,7 +52,7 @@ export class LeaderDispatcher {
    * Returns true if the caller must serve the request, because `replica` is the leader. Otherwise the request has been
    * forwarded, queued or rejected.
    */
-  serveOrForward(frame: Uint8Array, pending: PendingRequest, replica: ReplicaHandle): boolean {
+  serveOrForward(frame: Uint8Array, pending: PendingRequest, replica: ReplicaView): boolean {
     const isLeader = replica.role === 'leader';
     // A diverged leader serves nothing. The request waits for the follower that is about to take over.
     const isHandingOver = replica.transferee !== 0 || (isLeader && replica.isDiverged);
@@ -115,7 +115,7 @@ export class LeaderDispatcher {
   }
 
   /** Fails the requests that are queued for `replica`. None is in doubt, because none has reached a leader. */
-  failQueued(replica: ReplicaHandle, makeError: (inDoubt: boolean) => EraftError): void {
+  failQueued(replica: ReplicaView, makeError: (inDoubt: boolean) => EraftError): void {
     for (const { pending } of this.#queues.get(replica) ?? []) pending.fail(makeError(/* inDoubt */ false));
     this.#queues.delete(replica);
   }
@@ -124,7 +124,7 @@ export class LeaderDispatcher {
    * Returns whether a local replica hears from no leader, while this node can reach the group's leader through a relay.
    * Raft messages are not relayed, so the replica falls behind, and requests are routed as if it did not exist.
    */
-  isCutOffFromLeader(replica: ReplicaHandle): boolean {
+  isCutOffFromLeader(replica: ReplicaView): boolean {
     if (replica.leader !== 0) return false;
     const { cluster } = this.#deps;
     return cluster.links.relayTo(cluster.shardMap.find(replica.groupId)?.leader ?? 0) !== undefined;

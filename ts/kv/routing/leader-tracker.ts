@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Network } from '../../transport/network.js';
@@ -28,7 +28,7 @@ export class LeaderTracker {
   readonly metaGroupHints: LeaderHints;
   readonly #deps: LeaderTrackerDeps;
   /** The groups that have a replica on this node. */
-  readonly #local = new Map<number, { readonly replica: ReplicaHandle; readonly hints: LeaderHints }>();
+  readonly #local = new Map<number, { readonly replica: ReplicaView; readonly hints: LeaderHints }>();
   /** The hints of the groups whose requests were forwarded by the shard map. */
   readonly #remote = new Map<number, LeaderHints>();
   readonly #tickListeners = new Set<() => void>();
@@ -40,7 +40,7 @@ export class LeaderTracker {
     this.metaGroupHints = this.track(deps.cluster.metaReplica);
   }
 
-  track(replica: ReplicaHandle): LeaderHints {
+  track(replica: ReplicaView): LeaderHints {
     const hints = this.hintsOf(replica.groupId) ?? new LeaderHints(this.#deps.cluster.nodeId, replica.groupId);
     this.#local.set(replica.groupId, { replica, hints });
     return hints;
@@ -123,7 +123,7 @@ export class LeaderTracker {
    * Recomputes the shard's leader hint and the list of client addresses. A node that has been removed from the cluster
    * knows no leader, so its hint names another member instead.
    */
-  refreshHints(replica: ReplicaHandle): void {
+  refreshHints(replica: ReplicaView): void {
     const { membership, membershipState } = this.#deps.cluster;
     // The node to which this one last handed its leadership, or zero.
     const transferee = nodeOf(replica.status().lastTransferee);

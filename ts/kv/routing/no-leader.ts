@@ -1,6 +1,6 @@
 import { isOutOfDescriptors } from '../../base/process-limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
@@ -9,7 +9,7 @@ import type { Network } from '../../transport/network.js';
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
  * known.
  */
-export function explainNoLeader(cluster: ClusterView, network: Network, replica: ReplicaHandle): string | undefined {
+export function explainNoLeader(cluster: ClusterView, network: Network, replica: ReplicaView): string | undefined {
   const { nodeId } = cluster;
   const { groupId: group, leader, latestConf: conf, isDiverged } = replica;
   if (isDiverged && replica.role === 'leader')

@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { type NodeRole, roleOf } from './status.js';
@@ -47,7 +47,7 @@ interface CatchUp {
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
-  readonly #catchUps = new WeakMap<ReplicaHandle, CatchUp>();
+  readonly #catchUps = new WeakMap<ReplicaView, CatchUp>();
   /** A group whose replica has yet to catch up. Once undefined, it stays so. */
   #laggingGroup: number | undefined = META_GROUP;
 
@@ -85,7 +85,7 @@ export class Readiness {
   }
 
   /** Updates `catchUp`, and returns true if the node need no longer wait for the replica. */
-  #advance(replica: ReplicaHandle, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
+  #advance(replica: ReplicaView, catchUp: CatchUp, reachesShardLeader: boolean): boolean {
     const { cluster, clock } = this.#deps;
     const now = clock.now();
     catchUp.leaderlessSince = replica.leader === 0 && reachesShardLeader ? (catchUp.leaderlessSince ?? now) : undefined;
@@ -102,7 +102,7 @@ export class Readiness {
   /** A full disk does not count: writes wait on it too, but all disks may be full at once, and reads continue. */
   #isDiskStalled(): boolean {
     const { cluster } = this.#deps;
-    const isStalled = (replica: ReplicaHandle) => replica.status().pendingWriteMs > DISK_STALL_MS_MAX;
+    const isStalled = (replica: ReplicaView) => replica.status().pendingWriteMs > DISK_STALL_MS_MAX;
     return !cluster.progress.diskFull && cluster.replicas.some(isStalled);
   }
 

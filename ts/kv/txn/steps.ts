@@ -4,7 +4,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { COMMAND, encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -82,7 +82,7 @@ export class StepSender {
 }
 
 /** Returns whether the replica leads and is not transferring its leadership, so that it may append to its log. */
-export function canPropose({ role, transferee, isStopped }: ReplicaHandle): boolean {
+export function canPropose({ role, transferee, isStopped }: ReplicaView): boolean {
   return role === 'leader' && transferee === 0 && !isStopped;
 }
 

@@ -16,8 +16,8 @@ const EXECUTION_LAG_MAX = 4;
  * deferred too.
  *
  * The division of work: this class holds the *policy* of one group, that is, up to which index to execute or apply, and
- * when. Only this side knows the commit index, the waiting clients and the timers. native/core/src/engine/apply.rs holds
- * the *mechanism* for all groups: it picks the thread, keeps log order and retries failed writes.
+ * when. Only this side knows the commit index, the waiting clients and the timers. native/core/src/engine/apply.rs
+ * holds the *mechanism* for all groups: it picks the thread, keeps log order and retries failed writes.
  *
  * Only committed and locally durable entries may be applied (safety rule 4, docs/design-safety.md). The Raft core
  * enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.

@@ -15,8 +15,6 @@ import type { Applier } from './applier.js';
 import type { LogTail } from './log-tail.js';
 import { type BufferPool, type PendingRecord, recordBytes, Slab } from './staging.js';
 
-export type { PendingRecord };
-
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
 /**

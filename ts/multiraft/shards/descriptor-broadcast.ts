@@ -39,8 +39,8 @@ interface BroadcastState {
 
 /**
  * Keeps the shard maps of all nodes current. A shard map is a node's cache of *descriptors*, each with one shard's key
- * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes. *Anti-entropy* repairs lost
- * broadcasts: the descriptors are divided into buckets, and nodes compare the digests (hashes) of those.
+ * range, members and leader. A leader broadcasts its shard's descriptor whenever it changes. *Anti-entropy* repairs
+ * lost broadcasts: the descriptors are divided into buckets, and nodes compare the digests (hashes) of those.
  */
 export class DescriptorBroadcast {
   readonly #options: DescriptorBroadcastOptions;
@@ -172,8 +172,8 @@ export class DescriptorBroadcast {
 
   // SAFETY: a node misses a descriptor broadcast, because a queue was full, or it was disconnected or not yet started.
   // Claim:   soon after the last change, all connected nodes have the same shard map.
-  // Why:     each node periodically sends a digest of its shard map to its peers. A peer with a different digest replies
-  //          with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
+  // Why:     each node periodically sends a digest of its shard map to its peers. A peer with a different digest
+  //          replies with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
   //          descriptors by the same rule (ts/placement/merge-descriptors.ts), so they converge.
   // Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
   // Tested:  test/scenarios/shards/anti-entropy.test.ts, test/placement/shard-map-cache.test.ts

@@ -390,12 +390,12 @@ export class ReplicaLifecycle {
   // SAFETY: a node has lost data, through log corruption or a rollback of its directory, and then creates a replica.
   // Claim:   the replica does not reuse an id under which this node voted or acknowledged before the loss.
   // Why:     a new replica is either a learner or a voter from a split. A learner is harmless: its acknowledgements do
-  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A voter is created only
-  //          if the parent's local replica still has the same id (`mayInheritId`). After a data loss it would not,
+  //          not count, and the leader that creates it resets its progress (`#requestCreation`). A voter is created
+  //          only if the parent's local replica still has the same id (`mayInheritId`). After a data loss it would not,
   //          because a damaged shard replica is replaced by one with a new id (`LostReplicas`).
   //
-  // The meta group is the exception, because its damaged replica is repaired and keeps its id. The first shard's replica
-  // is therefore not created during the repair, and its id is tombstoned before the repair ends.
+  // The meta group is the exception, because its damaged replica is repaired and keeps its id. The first shard's
+  // replica is therefore not created during the repair, and its id is tombstoned before the repair ends.
   //
   // A node that must not create a replica reports it as lost, and the group removes it.
   //
