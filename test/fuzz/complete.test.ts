@@ -26,6 +26,7 @@ const EXEMPT = Object.values({
     'native/core/src/engine/reads.rs',
     'native/core/src/engine/options.rs',
     'native/core/src/engine/completions.rs',
+    'native/core/src/snapshot/encoder.rs',
     'native/core/src/store/read/row_cache.rs',
     'native/core/src/store/db/write_batch.rs',
   ],
@@ -95,7 +96,7 @@ test('every Rust decoder is called or listed in the fuzzer of its module', () =>
         );
       });
       // A file that reads integers from bytes must itself be named in the fuzzer.
-      if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
+      if (/from_[lb]e_bytes|\bu(32|64)_at\(/.test(code) && !isExempt(file)) names.push(basename(file));
       return names.filter((name) => !mentions(fuzzerSource, name)).map((name) => `${file}: ${name}`);
     });
   assert.deepEqual(missing, []);

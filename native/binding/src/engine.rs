@@ -422,8 +422,8 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn verify_batch(&self, bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<i32> {
         let batch = input_slice(&bytes, start, end)?;
-        Ok(match eraft_core::command::verify_batch(batch) {
-            Ok(summary) => summary.command_count as i32,
+        Ok(match eraft_core::command::parse_batch(batch) {
+            Ok(summary) => summary.count as i32,
             Err(error) => -i32::from(error.error_code()),
         })
     }
@@ -682,7 +682,7 @@ impl Engine {
     pub fn start_digest(&self, group: u32) -> Result<f64> {
         let index = self
             .handle
-            .try_with_store(|store| Ok(store.start_digest(group)))?;
+            .try_with_store(|store| Ok(store.digests.start(group)))?;
         Ok(to_js_number(index))
     }
 
@@ -692,7 +692,7 @@ impl Engine {
     pub fn advance_digest(&self, group: u32, tag: u32) -> Result<()> {
         let digest = self
             .handle
-            .with_store(|store| store.started_digest(group))?;
+            .with_store(|store| store.digests.started(group))?;
         let digest = digest.ok_or_else(|| EngineError::bad_request("no digest was started"))?;
         let request = SnapshotRequest::AdvanceDigest(digest);
         Ok(self.handle.submit_snapshot_request(request, tag)?)
@@ -701,7 +701,7 @@ impl Engine {
     /// Ends the group's digest, which keeps RocksDB from discarding overwritten data until then.
     #[napi(catch_unwind)]
     pub fn stop_digest(&self, group: u32) -> Result<()> {
-        Ok(self.handle.with_store(|store| store.stop_digest(group))?)
+        Ok(self.handle.with_store(|store| store.digests.stop(group))?)
     }
 
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
@@ -1050,7 +1050,7 @@ impl Engine {
         group: u32,
     ) -> Result<Vec<EngineTxnLock>> {
         let id = to_u64("snapshotId", snapshot_id)?;
-        let pin = |store: &Store| store.pin_cross_shard_snapshot(id, group);
+        let pin = |store: &Store| store.cross_shard.pin(id, group);
         let locks = self.handle.try_with_store(pin)?;
         Ok(locks.into_iter().map(EngineTxnLock::from).collect())
     }
@@ -1067,7 +1067,9 @@ impl Engine {
     ) -> Result<Uint8Array> {
         let id = to_u64("snapshotId", snapshot_id)?;
         let chunk = self.handle.try_with_store(|store| {
-            store.pinned_write_set(id, coordinator, &lock_id, chunk_index as usize)
+            store
+                .cross_shard
+                .pinned_write_set(id, coordinator, &lock_id, chunk_index as usize)
         })?;
         Ok(Uint8Array::new(chunk))
     }
@@ -1081,7 +1083,7 @@ impl Engine {
         chunk: Uint8ArraySlice<'_>,
     ) -> Result<()> {
         let id = to_u64("snapshotId", snapshot_id)?;
-        let resolve = |store: &Store| store.resolve_pinned_lock(id, group, &chunk);
+        let resolve = |store: &Store| store.cross_shard.resolve_lock(id, group, &chunk);
         Ok(self.handle.try_with_store(resolve)?)
     }
 
@@ -1089,7 +1091,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn close_cross_shard_snapshot(&self, snapshot_id: f64) -> Result<()> {
         let id = to_u64("snapshotId", snapshot_id)?;
-        let close = |store: &Store| store.close_cross_shard_snapshot(id);
+        let close = |store: &Store| store.cross_shard.close(id);
         Ok(self.handle.with_store(close)?)
     }
 
@@ -1097,7 +1099,7 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn close_read_snapshot(&self, snapshot_id: f64) -> Result<()> {
         let id = to_u64("snapshotId", snapshot_id)?;
-        let close = |store: &Store| store.close_scan_snapshot(id);
+        let close = |store: &Store| store.scanner.close_scan_snapshot(id);
         Ok(self.handle.with_store(close)?)
     }
 
@@ -1172,7 +1174,9 @@ impl Engine {
     /// and may wait for the disk.
     #[napi(catch_unwind)]
     pub fn digest(&self, group: u32) -> Result<EngineDigest> {
-        let (applied, digest) = self.handle.try_with_store(|store| store.digest(group))?;
+        let (applied, digest) = self
+            .handle
+            .try_with_store(|store| store.digests.digest(group))?;
         Ok(EngineDigest {
             applied: to_js_number(applied.index),
             digest,

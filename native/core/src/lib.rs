@@ -14,6 +14,7 @@
 //! Each module imports only the modules listed below it. Redis commands and Lua scripts are in
 //! `native/redis`, and the fuzzers in `native/fuzz`.
 
+mod bytes;
 pub mod command;
 pub mod engine;
 pub mod generated;

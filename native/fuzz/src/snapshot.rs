@@ -1,4 +1,5 @@
-//! Fuzzers for the snapshot decoders in `header.rs` and `format.rs`. `PARTS` treats its input as
+//! Fuzzers for the snapshot decoders in `header.rs`, `format.rs` and `rows.rs`.
+//! `PARTS` treats its input as
 //! the parts that a peer sends (header, chunks and trailer), and `FILE` treats it as a backup file.
 //! A `Decoder` is a fuzzer: a name, valid sample inputs, and a function that returns true if an
 //! input is accepted.

@@ -3,7 +3,7 @@
 //! if it accepted its input.
 //!
 //! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
-//! reach the following parsers. Files: staged_sessions.rs, change_log.rs, keys.rs, log_base.rs,
+//! reach the following parsers. Files: change_log.rs, keys.rs, log_base.rs,
 //! redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
@@ -21,7 +21,7 @@ use eraft_core::store::internals::{
     parse_tombstone_key,
 };
 use eraft_core::store::{
-    AppliedPosition, ApplyMode, LogBase, MemoryDisk, ReadTier, Store, StoreError, StoreOptions,
+    AppliedPosition, ApplyMode, LogBase, MemoryDisk, Store, StoreError, StoreOptions, is_valid_row,
 };
 
 use crate::command::{
@@ -152,7 +152,7 @@ fn fuzz_row(bytes: &mut [u8]) -> bool {
     if let Ok((_, page)) = parse_page(/* page number */ 0, Some(value), log_end) {
         assert!(value.ends_with(page));
     }
-    Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
+    is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
 }
 
 /// Executes `batches` as the log entry (record) at index 2, after the sample store's only entry. A
@@ -192,16 +192,19 @@ fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
     );
     let responses = [
         store
-            .read(&snapshot, request, ReadTier::All, &mut read)
+            .reader
+            .read(&snapshot, request, &mut read)
             .map(|_| flatbuffers::root::<fbs::ReadResult>(&read).is_ok()),
         store
+            .scanner
             .scan(GROUP, request, /* now_ms */ 0, &mut page)
             .map(|_| flatbuffers::root::<fbs::ScanPage>(&page).is_ok()),
         store
+            .scanner
             .changes(GROUP, request, &mut changes)
             .map(|_| flatbuffers::root::<fbs::ChangePage>(&changes).is_ok()),
     ];
-    store.expire_scan_snapshots(/* now_ms */ u64::MAX);
+    store.scanner.expire_scan_snapshots(/* now_ms */ u64::MAX);
     for response in &responses {
         assert!(
             !matches!(
@@ -222,7 +225,9 @@ fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
         return false;
     };
     db.put(key, value).unwrap();
-    let changes = store.changes(GROUP, &sample_changes(), &mut Vec::new());
+    let changes = store
+        .scanner
+        .changes(GROUP, &sample_changes(), &mut Vec::new());
     let executed = BATCHES.with(|batches| execute_and_undo(store, batches));
     assert!(
         matches!(executed, Ok(()) | Err(StoreError::Corrupted { .. })),
@@ -278,7 +283,7 @@ fn sample_rows() -> Samples {
         .raw_db()
         .iterator(rocksdb::IteratorMode::Start)
         .flatten();
-    all.filter(|(key, value)| Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
+    all.filter(|(key, value)| is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
         .map(|(key, value)| [&[key.len() as u8], &key[..], &value].concat())
         .collect()
 }

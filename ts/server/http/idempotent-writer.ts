@@ -10,7 +10,7 @@
 // Assumes: a session stays in the group that opened it, which the header names. A session's id is the revision (the
 //          shard's write counter) at which it was opened. Ids are thus never reused, and an unknown session has
 //          expired. Sequence numbers have no gaps. The secret in the header keeps other clients out of the session
-//          (native/core/src/store/apply/staged_sessions.rs).
+//          (native/core/src/store/apply/sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 
 import { Backoff } from '../../base/backoff.js';

@@ -2,9 +2,9 @@
 //! watch). `proto/command.fbs` describes their fields.
 
 use super::BatchError;
+use super::batch::verify_root;
 use super::error::malformed;
 use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
-use super::root::verify_root;
 use crate::generated::command::eraft::command as fbs;
 
 /// A bit of `ReadBatch.flags`: omit values from the response.

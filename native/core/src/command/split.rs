@@ -8,6 +8,7 @@
 //! Numbers are little-endian. `conf` is the child's initial membership, an encoded `ConfState`.
 
 use super::limits::KEY_BYTES_MAX;
+use crate::bytes::u32_at;
 use crate::record::CONF_BYTES_MAX;
 
 const FORMAT_VERSION: u8 = 1;
@@ -37,22 +38,14 @@ impl Split {
     /// Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<Split> {
         let (header, rest) = payload.split_first_chunk::<HEADER_BYTES>()?;
-        let u32_at = |offset: usize| {
-            u32::from_le_bytes([
-                header[offset],
-                header[offset + 1],
-                header[offset + 2],
-                header[offset + 3],
-            ])
-        };
-        let (key, conf) = rest.split_at_checked(u32_at(8) as usize)?;
+        let (key, conf) = rest.split_at_checked(u32_at(header, 8) as usize)?;
         let is_valid = header[..4] == [FORMAT_VERSION, 0, 0, 0]
-            && u32_at(4) != 0
+            && u32_at(header, 4) != 0
             && key.len() <= KEY_BYTES_MAX
-            && conf.len() == u32_at(12) as usize
+            && conf.len() == u32_at(header, 12) as usize
             && conf.len() <= CONF_BYTES_MAX;
         is_valid.then(|| Split {
-            group: u32_at(4),
+            group: u32_at(header, 4),
             key: key.to_vec(),
             conf: conf.to_vec(),
         })

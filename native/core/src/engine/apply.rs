@@ -262,9 +262,10 @@ impl Applier {
     fn group_to_write_first(&self) -> Option<u32> {
         let unwritable = self.apply_queue.unwritable_groups();
         // *Open batch* is the store's name for an unwritten apply batch.
-        let is_full = self.store.open_batch_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
+        let is_full =
+            self.store.apply_states.open_bytes_excluding(&unwritable) >= UNWRITTEN_BYTES_MAX;
         is_full
-            .then(|| self.store.largest_group_excluding(&unwritable))
+            .then(|| self.store.apply_states.largest_group_excluding(&unwritable))
             .flatten()
     }
 
@@ -287,7 +288,7 @@ impl Applier {
         let Some(_permit) = self.apply_queue.try_write_permit(group.id) else {
             return false;
         };
-        self.store.open_batch_bytes(group.id) <= self.inline_bytes_max
+        self.store.apply_states.open_bytes(group.id) <= self.inline_bytes_max
             && self
                 .write_all(std::slice::from_ref(group), /* non_blocking */ true)
                 .is_ok()
@@ -434,7 +435,7 @@ impl Applier {
         }
         // Write a shard split immediately. Until it is written, the group that was split
         // cannot execute further entries, and the new group cannot serve requests.
-        if self.store.has_pending_split(group.id) {
+        if self.store.apply_states.has_pending_split(group.id) {
             self.apply_queue.push_urgent_write(job.pending_write());
         }
         Ok(executed.index >= job.to)
@@ -448,7 +449,7 @@ impl Applier {
             .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
             .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
         // Scans slow down while many deletions are in the memtables.
-        if self.store.has_many_deletions() {
+        if self.store.flusher.has_many_deletions() {
             self.maintenance.request_flush();
         }
         self.disk_space.set_store_full(false);

@@ -669,7 +669,7 @@ impl EngineHandle {
             }
             let mut scratch = self.scratch.lock();
             scratch.clear();
-            match core.store.get_cached(group, key, &mut scratch)? {
+            match core.store.reader.get_cached(group, key, &mut scratch)? {
                 CachedRead::Absent => Ok(-1),
                 CachedRead::NotInMemory => Ok(-2),
                 CachedRead::Found if scratch.len() > out.len() => Ok(-3 - scratch.len() as i64),

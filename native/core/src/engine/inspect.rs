@@ -10,7 +10,7 @@ use super::identity::{Hex, Identity};
 use super::os_error::{io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::{Reader, snapshot_key_from_name};
-use crate::store::{Store, inspect_store};
+use crate::store::{inspect_store, is_valid_row};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
 
@@ -97,7 +97,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let (mut sessions, mut keys) = (0u64, 0u64);
     let mut largest_value_bytes = 0;
     let verified = reader.verify_all(&mut |(key, value)| {
-        let is_valid = Store::is_valid_row(key, value);
+        let is_valid = is_valid_row(key, value);
         // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2 is a
         // client session. A session has several rows, so count only its one head row ('h').
         match key.first() {

@@ -130,7 +130,7 @@ impl MaintenanceScheduler {
     /// Called after each store write. Requests a flush if the memtables are large, and checks that
     /// the disk still has space for a flush.
     pub fn on_store_write(&self) {
-        let written = self.store.written_bytes();
+        let written = self.store.flusher.written_bytes();
         let last_checked = self.written_bytes_at_space_check.load(Ordering::Relaxed);
         let checked_recently = (last_checked..last_checked + SPACE_CHECK_BYTES).contains(&written);
         if checked_recently || self.is_in_memory {
@@ -138,7 +138,7 @@ impl MaintenanceScheduler {
         }
         self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
-        let unflushed = self.store.unflushed_bytes();
+        let unflushed = self.store.flusher.unflushed_bytes();
         if unflushed >= self.jittered_threshold(self.memtable_bytes) {
             self.request_flush();
         }
@@ -253,18 +253,19 @@ impl Maintainer {
                 }
                 let is_emergency_flush = self
                     .disk_space
-                    .release_reserve_if_low(self.store.unflushed_bytes());
+                    .release_reserve_if_low(self.store.flusher.unflushed_bytes());
                 let flush =
                     requests.flush || is_emergency_flush || self.flush_retry.is_due(&self.clock);
-                let reclaim = self.store.is_reclaim_due(self.clock.ms(), flush);
+                let reclaim = self.store.reclaimer.lock().is_due(self.clock.ms(), flush);
                 self.run_once(flush || reclaim);
                 if reclaim && !self.health.stopped() {
-                    self.store.start_reclaim();
+                    self.store.reclaimer.lock().start();
                 }
                 if last_log_write.is_log_idle(self.wal.durable_seq(), self.clock.ms()) {
                     self.wal.delete_extra_spare();
                 }
-                self.disk_space.refill_reserve(self.store.unflushed_bytes());
+                self.disk_space
+                    .refill_reserve(self.store.flusher.unflushed_bytes());
             }
         }
     }
@@ -295,7 +296,7 @@ impl Maintainer {
             self.store.flush()
         } else {
             // Picks up the flushes that RocksDB has started on its own.
-            self.store.reload_flushed_indexes_if_stale()
+            self.store.flusher.reload_flushed_indexes_if_stale()
         };
         match outcome {
             Ok(()) if flush => {
@@ -322,7 +323,7 @@ impl Maintainer {
             }
         };
         self.compact_logs();
-        self.store.expire_scan_snapshots(self.clock.ms());
+        self.store.scanner.expire_scan_snapshots(self.clock.ms());
         let flushed = |group| self.store.flushed_index(group);
         // Deletes Raft snapshots that have long been unused, if their index is at most the group's
         // flushed index.

@@ -13,7 +13,7 @@ use super::health::Health;
 use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::SnapshotId;
-use crate::store::{ReadSnapshot, ReadTier, Store, StoreError};
+use crate::store::{ReadSnapshot, Store, StoreError};
 use crate::wal::Wal;
 
 /// A request to the read threads.
@@ -128,9 +128,12 @@ impl ReadPool {
             let outcome = match &snapshot {
                 None => Err(StoreError::WrongShard),
                 Some(snapshot) => {
-                    let outcome =
-                        self.store
-                            .read_cached_within(snapshot, batch, &mut read_budget, scratch);
+                    let outcome = self.store.reader.read_cached_within(
+                        snapshot,
+                        batch,
+                        &mut read_budget,
+                        scratch,
+                    );
                     outcome.map(|done| (!done).then(|| snapshot.clone()))
                 }
             };
@@ -194,19 +197,22 @@ impl ReadPool {
         let store = &self.store;
         match request {
             ReadRequest::Read { snapshot, batch } => {
-                // `ReadTier::All` allows reading from disk, not only from caches.
-                store.read(&snapshot, &batch, ReadTier::All, out)?;
+                store.reader.read(&snapshot, &batch, out)?;
             }
             ReadRequest::Scan { group, request } => {
-                store.scan(group, &request, self.clock.ms(), out)?
+                store.scanner.scan(group, &request, self.clock.ms(), out)?
             }
-            ReadRequest::Changes { group, request } => store.changes(group, &request, out)?,
+            ReadRequest::Changes { group, request } => {
+                store.scanner.changes(group, &request, out)?
+            }
             ReadRequest::Expired { group } => store.find_expired_keys(group, out)?,
             ReadRequest::MeasureSize {
                 group,
                 start_key,
                 bytes,
-            } => store.measure_live_bytes(group, &start_key, bytes, out)?,
+            } => store
+                .scanner
+                .measure_live_bytes(group, &start_key, bytes, out)?,
             ReadRequest::LogEntries {
                 group,
                 from,

@@ -10,7 +10,7 @@
 //!          the split entry, because a log is compacted only up to the flushed index, and is
 //!          deleted only after a flush. This node has applied the split entry before, so that entry
 //!          and all earlier ones are committed, and may be applied again.
-//! Assumes: `engine/maintenance.rs` and `store/shard/removal.rs` flush before they discard log
+//! Assumes: `engine/maintenance.rs` and `store/store.rs` flush before they discard log
 //!          entries. If no log contains the split entry, `open` rejects the data directory.
 //! Tested:  tests/engine/split.rs and tests/engine/remove.rs, with a power loss at every file
 //!          operation.

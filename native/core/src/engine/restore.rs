@@ -33,7 +33,7 @@ use super::os_error::io_error;
 use super::snapshots::backup::find_backup_defect;
 use super::snapshots::log_base::{applied_position_of, key_range_of};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
-use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store};
+use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store, is_valid_row};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// A restored cluster's key revisions start this far above the backup's. The old cluster may have
@@ -66,7 +66,7 @@ pub fn restore_data_dir(
     let fs = file_system_for(&options)?;
     let mut shards = Reader::open_all(&*fs, file)?;
     for shard in &mut shards {
-        shard.verify_all(&mut |(key, value)| Store::is_valid_row(key, value))?;
+        shard.verify_all(&mut |(key, value)| is_valid_row(key, value))?;
     }
     check_backup_complete(&shards, file)?;
     // The merged state gets the highest index, term and revision of any shard.
@@ -198,7 +198,7 @@ pub(super) fn load_snapshot(
 ) -> Result<(), EngineError> {
     let mut is_last = false;
     while !is_last {
-        let checked = reader.verify_next(&mut |(key, value)| Store::is_valid_row(key, value));
+        let checked = reader.verify_next(&mut |(key, value)| is_valid_row(key, value));
         is_last = checked?;
         store.add_rows(staged, &mut reader.rows().flatten())?;
     }

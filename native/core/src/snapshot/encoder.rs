@@ -4,11 +4,12 @@
 use super::SnapshotError;
 use super::compress::compress;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Trailer, get_u32,
+    CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Trailer,
 };
 use super::header::{CONF_BYTES_MAX, Header};
 use super::rows::{push_row, row_bytes};
 use super::verify::Summary;
+use crate::bytes::u32_at;
 
 /// Methods that take `out` append complete parts to it. The snapshot is the concatenation of all
 /// parts.
@@ -34,7 +35,7 @@ impl Encoder {
         }
         let encoded = header.encode();
         // The header ends with its checksum and four zero bytes.
-        let checksum = get_u32(&encoded, encoded.len() - 8);
+        let checksum = u32_at(&encoded, encoded.len() - 8);
         out.extend_from_slice(&encoded);
         Ok(Encoder {
             raw_rows: Vec::with_capacity(CHUNK_TARGET_BYTES),

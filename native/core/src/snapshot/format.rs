@@ -11,6 +11,8 @@
 //! The trailer's checksum covers all preceding trailer bytes. The combined checksum is the CRC32C
 //! of the checksums of the header and of every chunk, in order.
 
+use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
+
 /// A chunk ends once it has this many uncompressed bytes. The size is small because the snapshot
 /// thread yields the CPU only between chunks, and processing a 1 MiB chunk took up to 10 ms.
 pub const CHUNK_TARGET_BYTES: usize = 256 * 1024;
@@ -92,11 +94,11 @@ impl ChunkHeader {
             return Err((0, "wrong chunk magic number"));
         }
         let header = ChunkHeader {
-            sequence: get_u32(bytes, 4),
-            compression: get_u32(bytes, 8),
-            rows: get_u32(bytes, 12),
-            raw_length: get_u32(bytes, 16),
-            stored_length: get_u32(bytes, 20),
+            sequence: u32_at(bytes, 4),
+            compression: u32_at(bytes, 8),
+            rows: u32_at(bytes, 12),
+            raw_length: u32_at(bytes, 16),
+            stored_length: u32_at(bytes, 20),
         };
         if header.raw_length as usize > raw_bytes_max || header.stored_length > header.raw_length {
             return Err((16, "a chunk exceeds the size limit in the snapshot header"));
@@ -113,12 +115,12 @@ impl ChunkHeader {
         if part.len() != header.part_bytes() {
             return Err((20, "a chunk's length does not match its header"));
         }
-        let checksum = get_u32(part, 28);
+        let checksum = u32_at(part, 28);
         if chunk_checksum(part) != checksum {
             return Err((0, "chunk checksum mismatch"));
         }
         let padding = &part[CHUNK_HEADER_BYTES + header.stored_length as usize..];
-        if get_u32(part, 24) != 0 || !is_zero(padding) {
+        if u32_at(part, 24) != 0 || !is_zero(padding) {
             return Err((24, "a chunk is malformed"));
         }
         Ok((header, checksum))
@@ -159,17 +161,17 @@ impl Trailer {
                 "the trailer is truncated or followed by extra data",
             ));
         }
-        if bytes[0..8] != TRAILER_MAGIC || get_u32(bytes, 36) != crc32c::crc32c(&bytes[..36]) {
+        if bytes[0..8] != TRAILER_MAGIC || u32_at(bytes, 36) != crc32c::crc32c(&bytes[..36]) {
             return Err((0, "wrong trailer magic number or checksum"));
         }
-        if get_u32(bytes, 12) != 0 {
+        if u32_at(bytes, 12) != 0 {
             return Err((12, "the trailer is malformed"));
         }
         Ok(Trailer {
-            chunks: get_u32(bytes, 8),
-            rows: get_u64(bytes, 16),
-            raw_bytes: get_u64(bytes, 24),
-            combined_checksum: get_u32(bytes, 32),
+            chunks: u32_at(bytes, 8),
+            rows: u64_at(bytes, 16),
+            raw_bytes: u64_at(bytes, 24),
+            combined_checksum: u32_at(bytes, 32),
         })
     }
 }
@@ -209,20 +211,4 @@ pub fn snapshot_key_from_name(name: &str) -> Option<SnapshotKey> {
 
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| byte == 0)
-}
-
-pub(super) fn put_u32(bytes: &mut [u8], offset: usize, number: u32) {
-    bytes[offset..offset + 4].copy_from_slice(&number.to_le_bytes());
-}
-
-pub(super) fn put_u64(bytes: &mut [u8], offset: usize, number: u64) {
-    bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
-}
-
-pub(super) fn get_u32(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
-}
-
-pub(super) fn get_u64(bytes: &[u8], offset: usize) -> u64 {
-    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }

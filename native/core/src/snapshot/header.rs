@@ -14,8 +14,9 @@ use std::path::Path;
 use super::SnapshotError;
 use super::format::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, ChunkHeader, FormatError, PART_BYTES_MAX, TRAILER_BYTES,
-    get_u32, get_u64, is_trailer, is_zero, put_u32, put_u64,
+    is_trailer, is_zero,
 };
+use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
 use crate::command::limits::KEY_BYTES_MAX;
 
 pub use crate::record::CONF_BYTES_MAX;
@@ -137,11 +138,11 @@ impl Header {
             return Err(damaged((12, "the header length does not match")));
         }
         let checksum_offset = length - HEADER_SUFFIX_BYTES;
-        let checksum = get_u32(bytes, checksum_offset);
+        let checksum = u32_at(bytes, checksum_offset);
         if crc32c::crc32c(&bytes[..checksum_offset]) != checksum {
             return Err(damaged((0, "header checksum mismatch")));
         }
-        let found = get_u32(bytes, 8);
+        let found = u32_at(bytes, 8);
         if found != VERSION {
             return Err(SnapshotError::Version {
                 file: file.to_path_buf(),
@@ -149,9 +150,9 @@ impl Header {
                 supported: VERSION,
             });
         }
-        let chunk_bytes_max = get_u32(bytes, 16) as usize;
-        let bounds = get_u32(bytes, 124);
-        let lengths = [get_u32(bytes, 120), bounds & 0x7fff, bounds >> 15 & 0x7fff];
+        let chunk_bytes_max = u32_at(bytes, 16) as usize;
+        let bounds = u32_at(bytes, 124);
+        let lengths = [u32_at(bytes, 120), bounds & 0x7fff, bounds >> 15 & 0x7fff];
         let mut remaining = &bytes[HEADER_FIXED_BYTES..checksum_offset];
         let mut fields = lengths.map(|length| {
             let field = remaining.split_off(..length as usize);
@@ -175,16 +176,16 @@ impl Header {
         let header = Header {
             bootstrap_id: bytes[24..40].try_into().expect("16 bytes"),
             cluster_id: bytes[40..56].try_into().expect("16 bytes"),
-            group: get_u32(bytes, 20),
+            group: u32_at(bytes, 20),
             id: bytes[56..72].try_into().expect("16 bytes"),
-            index: get_u64(bytes, 72),
-            term: get_u64(bytes, 80),
-            time: get_u64(bytes, 88),
-            downtime: get_u64(bytes, 128),
-            unix_time: get_u64(bytes, 136),
-            revision: get_u64(bytes, 96),
-            next_revision: get_u64(bytes, 104),
-            conf_index: get_u64(bytes, 112),
+            index: u64_at(bytes, 72),
+            term: u64_at(bytes, 80),
+            time: u64_at(bytes, 88),
+            downtime: u64_at(bytes, 128),
+            unix_time: u64_at(bytes, 136),
+            revision: u64_at(bytes, 96),
+            next_revision: u64_at(bytes, 104),
+            conf_index: u64_at(bytes, 112),
             conf,
             start,
             end: end_key,
@@ -220,7 +221,7 @@ pub(super) fn header_length(bytes: &[u8]) -> Result<usize, FormatError> {
     if bytes[0..8] != HEADER_MAGIC {
         return Err((0, "wrong magic number; not a snapshot"));
     }
-    let length = get_u32(bytes, 12) as usize;
+    let length = u32_at(bytes, 12) as usize;
     if !(HEADER_BYTES_MIN..=HEADER_BYTES_MAX).contains(&length) || !length.is_multiple_of(8) {
         return Err((12, "the header length is invalid"));
     }

@@ -7,7 +7,7 @@
 //! durable.
 //! Out of scope: reading and writing rows (`store`), and deciding when to create or install a
 //! snapshot (`engine`).
-//! May import: `command` (its limits), `record`, `sys`.
+//! May import: `bytes`, `command` (its limits), `record`, `sys`.
 //!
 //! A file is a sequence of *parts*: the header (part 0), the chunks of rows, and the trailer. A
 //! transfer sends one part at a time, and can resume at any part. `docs/snapshot-format.md`

@@ -4,7 +4,7 @@
 //! A row is one RocksDB key with its value. The key is stored without the prefix that RocksDB keys
 //! have for their Raft group. The value is stored unchanged.
 
-use super::format::get_u32;
+use crate::bytes::u32_at;
 
 const ROW_HEADER_BYTES: usize = 8;
 
@@ -50,7 +50,7 @@ impl<'a> Iterator for Rows<'a> {
 
 fn split_first_row(bytes: &[u8]) -> Option<(Row<'_>, &[u8])> {
     let (header, remaining) = bytes.split_at_checked(ROW_HEADER_BYTES)?;
-    let (key, remaining) = remaining.split_at_checked(get_u32(header, 0) as usize)?;
-    let (value, remaining) = remaining.split_at_checked(get_u32(header, 4) as usize)?;
+    let (key, remaining) = remaining.split_at_checked(u32_at(header, 0) as usize)?;
+    let (value, remaining) = remaining.split_at_checked(u32_at(header, 4) as usize)?;
     Some(((key, value), remaining))
 }

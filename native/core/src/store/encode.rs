@@ -7,6 +7,7 @@
 //! from the start of the message. An arrow marks a pointer, `zero` is padding, and `n` is the
 //! length of a vector.
 
+use crate::bytes::{put_u32, put_u64};
 use crate::command::limits::REPLY_BYTES_MAX;
 
 /// The encoded size of a `CommandResult`.
@@ -51,14 +52,6 @@ fn begin_message(out: &mut Vec<u8>, field_offsets: &[usize], table_end: usize) -
 /// Makes `field` point to `target`. Both are offsets in the message that begins at `start`.
 fn put_pointer(out: &mut [u8], start: usize, field: usize, target: usize) {
     put_u32(out, start + field, (target - field) as u32);
-}
-
-fn put_u32(out: &mut [u8], offset: usize, value: u32) {
-    out[offset..offset + 4].copy_from_slice(&value.to_le_bytes());
-}
-
-fn put_u64(out: &mut [u8], offset: usize, value: u64) {
-    out[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
 }
 
 /// The scalar fields of a `ResultBatch`, the response to one client's batch of commands.

@@ -5,8 +5,8 @@
 //! are first *executed* in memory. Their effects form an *apply batch*, which is then *written* to
 //! RocksDB.
 //!
-//! - `store`: the public interface. It owns the components below, none of which refers to it.
-//! - `apply`: executes records, and writes apply batches.
+//! - `store`: executes and writes records. It owns the components below, which do not refer to it.
+//! - `apply`: the commands, client sessions and apply batches.
 //! - `read`: point reads and range scans.
 //! - `txn`: cross-shard transactions.
 //! - `watch`: the change log, from which watches are served.
@@ -21,7 +21,7 @@
 //! The Raft protocol, its log and the threads belong to other modules. Callers pass in the time;
 //! only compaction throttling reads a clock.
 //!
-//! May import: `command`, `redis`, `record`, `generated`, `panics`, `sys`.
+//! May import: `bytes`, `command`, `redis`, `record`, `generated`, `panics`, `sys`.
 //!
 //! All effects of a record, including client sessions and the applied index, go into one
 //! `WriteBatch`. RocksDB's own WAL is disabled: after a crash, the lost memtable contents are
@@ -49,7 +49,7 @@ pub use db::options::{Compression, StoreLimits, StoreOptions};
 pub use db::status::StoreStatus;
 pub use error::StoreError;
 pub use expiry::clock::RealTime;
-pub use read::point::{CachedRead, ReadTier};
+pub use read::point::CachedRead;
 pub use read::read_snapshot::ReadSnapshot;
 pub use shard::digest::IncrementalDigest;
 pub use shard::export::Export;
@@ -57,7 +57,7 @@ pub use shard::key_range::KeyRange;
 pub use shard::log_base::LogBase;
 pub use shard::merge::Deadlines;
 pub use shard::position::AppliedPosition;
-pub use shard::replace::StagedState;
+pub use shard::replace::{StagedState, is_valid_row};
 pub use shard::split::SplitChild;
 pub use store::Store;
 pub use txn::lock_table::TxnLockInfo;
@@ -65,7 +65,7 @@ pub use txn::lock_table::TxnLockInfo;
 /// The private decoders that `native/fuzz` tests.
 #[doc(hidden)]
 pub mod internals {
-    pub use super::apply::staged_sessions::decode_stored_results;
+    pub use super::apply::sessions::decode_stored_results;
     pub use super::db::database::{FORMAT_VERSION, decode_identity_row};
     pub use super::db::keys::{
         KEYSPACE_ID_BYTES, parse_log_base_key, parse_state_key, parse_tombstone_key,

@@ -2,7 +2,7 @@
 //! (committed log entries) in two steps, *execute* and *write*.
 //!
 //! Execute (`Executor`) computes the results of records, and collects their effects in memory, in
-//! the group's *open apply batch*. Write (`Writer`) *closes* that apply batch and writes it to
+//! the group's *open apply batch*. Write (`write_all`) *closes* that apply batch and writes it to
 //! RocksDB. During the write, records that need no read from RocksDB continue to execute, into a
 //! new open apply batch. The others must wait for the write.
 //!
@@ -29,61 +29,77 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::apply::apply_state::{ApplyState, ApplyStates};
+use super::apply::apply_state::{ApplyState, ApplyStates, ClosedBatch};
 use super::apply::cost::CallLimits;
 use super::apply::executor::Executor;
+use super::apply::overlay::Overlay;
 use super::apply::staged_data::StoredRows;
-use super::apply::writer::Writer;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
-use super::db::keys::{METADATA_PREFIX, NEVER, data_row_range, log_base_key, parse_log_base_key};
+use super::db::keys::{
+    METADATA_PREFIX, NEVER, data_and_timer_row_ranges, data_prefix, data_row_range,
+    locate_exported_row, log_base_key, parse_log_base_key, state_key, tombstone_key,
+};
 use super::db::keyspace::Garbage;
 use super::db::options::StoreLimits;
-use super::db::reclaim::Reclaimer;
+use super::db::reclaim::{DeletionSample, Reclaimer};
 use super::db::status::{StoreStatus, status};
+use super::db::value::StoredValue;
 use super::db::write_batch::WriteBatchBuilder;
 use super::expiry::expiry_search;
 use super::read::cross_shard_snapshots::CrossShardSnapshots;
-use super::read::point::{self, read_from_disk, read_from_memory};
+use super::read::point::PointReader;
 use super::read::row_cache::RowCache;
-use super::read::scan;
+use super::read::scan::Scanner;
 use super::read::scan_snapshots::ScanSnapshots;
-use super::shard::digest::{Digests, IncrementalDigest};
-use super::shard::published::{PublishedGroups, PublishedState};
-use super::shard::replace::{self, is_valid_row};
-use super::shard::{merge, removal, size};
-use super::txn::payload::LockId;
+use super::shard::descriptor::RangeDescriptor;
+use super::shard::digest::Digests;
+use super::shard::group_state::{Tombstone, put_group_state};
+use super::shard::merge;
+use super::shard::published::{PendingWrite, PublishedGroups, PublishedState};
+use super::txn::lock_table::TxnLocks;
 use super::watch::change_log::ChangeLog;
-use super::watch::pages::read_change_page;
 use super::{
-    AppliedPosition, ApplyMode, CachedRead, Deadlines, Export, KeyRange, ReadSnapshot, ReadTier,
-    SplitChild, StagedState, StoreError, StoreOptions, TxnLockInfo,
+    AppliedPosition, ApplyMode, Deadlines, Export, KeyRange, ReadSnapshot, SplitChild, StagedState,
+    StoreError, StoreOptions, TxnLockInfo,
 };
-use crate::command::{parse_changes, parse_read};
 use crate::record::RecordView;
 
 /// The state machine of all groups of a node. Share it as `Arc<Store>`: reads run concurrently with
-/// execution and writes.
+/// execution and writes. Its methods change the groups' state; its public fields read and maintain
+/// that state.
 ///
 /// Dropping the store does not flush it; unflushed records are applied again from the log. A
 /// `ReadSnapshot` keeps the database open.
 pub struct Store {
-    /// The RocksDB snapshots that scans keep open.
-    scan_snapshots: Mutex<ScanSnapshots>,
-    /// The RocksDB snapshots of reads that span several shards.
-    cross_shard: CrossShardSnapshots,
-    writer: Mutex<Writer>,
+    pub reader: PointReader,
+    pub scanner: Scanner,
+    pub cross_shard: Arc<CrossShardSnapshots>,
+    pub digests: Digests,
+    pub flusher: Flusher,
+    pub reclaimer: Mutex<Reclaimer>,
     /// What each group needs in memory to execute records: its open apply batch, its client
     /// sessions, and an index of when its keys expire.
-    apply_states: Arc<ApplyStates>,
+    pub apply_states: ApplyStates,
+    /// Serializes all writes to RocksDB.
+    writer: Mutex<Writer>,
     /// Each group's key range and applied position as readers see them, updated after each write.
     published: Arc<PublishedGroups>,
     database: Arc<Database>,
     row_cache: Arc<RowCache>,
-    digests: Digests,
-    flusher: Arc<Flusher>,
-    reclaimer: Mutex<Reclaimer>,
+    deletion_sample: Arc<Mutex<DeletionSample>>,
     limits: StoreLimits,
+}
+
+#[derive(Default)]
+struct Writer {
+    /// The next RocksDB write batch.
+    write_batch: WriteBatchBuilder,
+    /// The closed, unwritten apply batches whose writes are in `write_batch`. There is at most one
+    /// per group.
+    closed_batches: Vec<ClosedBatch>,
+    /// An empty overlay, kept so that its memory is reused.
+    spare_overlay: Overlay,
 }
 
 impl Store {
@@ -106,7 +122,7 @@ impl Store {
         );
         let database = Arc::new(Database::open(path, identity, &options)?);
         let published = PublishedState::load(&database)?;
-        let apply_states = Arc::new(ApplyStates::default());
+        let apply_states = ApplyStates::default();
         for (group, state) in &published.groups {
             let state = ApplyState::load(&database, state.descriptor.clone(), state.applied)?;
             apply_states.insert(*group, state);
@@ -116,26 +132,29 @@ impl Store {
         // for each open, so a token from before a restart never matches a new one.
         let seed = options.snapshot_id_seed;
         let row_cache = Arc::new(RowCache::new(options.row_cache_bytes(), seed));
-        let flusher = Arc::new(Flusher::new(database.clone(), published.clone()));
-        let deletion_sample = Arc::default();
+        let cross_shard = Arc::new(CrossShardSnapshots::new(published.clone()));
+        let deletion_sample: Arc<Mutex<DeletionSample>> = Arc::default();
         Ok(Store {
-            writer: Mutex::new(Writer::new(
-                database.clone(),
-                published.clone(),
-                apply_states.clone(),
-                row_cache.clone(),
-                flusher.clone(),
-                Arc::clone(&deletion_sample),
-            )),
-            reclaimer: Mutex::new(Reclaimer::new(database.clone(), deletion_sample)),
-            scan_snapshots: Mutex::new(ScanSnapshots::new(seed, options.limits)),
-            cross_shard: CrossShardSnapshots::default(),
-            digests: Digests::default(),
+            reader: PointReader {
+                published: published.clone(),
+                row_cache: row_cache.clone(),
+                cross_shard: cross_shard.clone(),
+            },
+            scanner: Scanner {
+                published: published.clone(),
+                pinned: Mutex::new(ScanSnapshots::new(seed, options.limits)),
+                cross_shard: cross_shard.clone(),
+            },
+            cross_shard,
+            digests: Digests::new(published.clone()),
+            flusher: Flusher::new(database.clone(), published.clone()),
+            reclaimer: Mutex::new(Reclaimer::new(database.clone(), deletion_sample.clone())),
             apply_states,
+            writer: Mutex::default(),
             published,
             database,
             row_cache,
-            flusher,
+            deletion_sample,
             limits: options.limits,
         })
     }
@@ -205,46 +224,24 @@ impl Store {
             ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
         let state = &mut *group_entry.lock();
-        if state.apply_batch.split.is_some() {
+        if state.split.is_some() {
             return Err(StoreError::Busy);
         }
         let is_written = state.closed_index <= self.applied(group).index;
         let stored = StoredRows::new(is_written.then_some(&self.database), mode.no_slowdown);
-        let timers_start = state.apply_batch.timers.writes().len();
+        let timers_start = state.timers.writes().len();
         let executor = Executor::new(group, state, stored, mode, &self.limits, limits);
         let result = executor.execute(records, results);
         self.apply_states
-            .set_open_bytes(&group_entry, state.apply_batch.memory_bytes());
+            .set_open_bytes(&group_entry, state.memory_bytes());
         let cost = result?;
         // A timer records when a key expires. Add this call's timers to the index that finds
         // expired keys.
         group_entry
             .expiry_index
             .lock()
-            .on_executed(&state.apply_batch.timers.writes()[timers_start..]);
-        Ok((state.apply_batch.applied, cost))
-    }
-
-    /// Returns the approximate memory use of the group's open apply batch.
-    pub fn open_batch_bytes(&self, group: u32) -> usize {
-        self.apply_states.open_bytes(group)
-    }
-
-    /// Returns true if the last executed record splits the shard. It must be written before
-    /// execution continues.
-    pub fn has_pending_split(&self, group: u32) -> bool {
-        let group_entry = self.apply_states.find(group);
-        group_entry.is_some_and(|entry| entry.lock().apply_batch.split.is_some())
-    }
-
-    /// Returns the memory use of the open apply batches of all groups except `excluded`.
-    pub fn open_batch_bytes_excluding(&self, excluded: &[u32]) -> usize {
-        self.apply_states.open_bytes_excluding(excluded)
-    }
-
-    /// Returns the group with the largest open apply batch, ignoring `excluded`.
-    pub fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
-        self.apply_states.largest_group_excluding(excluded)
+            .on_executed(&state.timers.writes()[timers_start..]);
+        Ok((state.applied, cost))
     }
 
     /// Executes and then writes, for callers that do not need the results early. Returns the errors
@@ -269,7 +266,7 @@ impl Store {
     /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
         let sessions = self.apply_states.session_count();
-        let snapshot_count = self.scan_snapshots.lock().len() + self.cross_shard.len();
+        let snapshot_count = self.scanner.open_snapshot_count();
         status(&self.database, snapshot_count, sessions)
     }
 
@@ -290,7 +287,126 @@ impl Store {
     /// first. They cannot be discarded, because their results may already have been sent to
     /// clients.
     pub fn write_all(&self, groups: &[u32], no_slowdown: bool) -> Result<(), StoreError> {
-        self.writer.lock().write_all(groups, no_slowdown)
+        let writer = &mut *self.writer.lock();
+        self.write_closed_batches(writer, no_slowdown)?;
+        writer.write_batch.start();
+        for group in groups {
+            self.close_apply_batch(writer, *group);
+        }
+        self.write_closed_batches(writer, no_slowdown)
+    }
+
+    /// Closes the group's open apply batch, unless it is empty, and adds its writes to the write
+    /// batch. Later log entries go into a new apply batch.
+    fn close_apply_batch(&self, writer: &mut Writer, group: u32) {
+        let Some(shared) = self.apply_states.find(group) else {
+            return;
+        };
+        let mut state = shared.lock();
+        if state.applied.index == state.closed_index {
+            return;
+        }
+        let mut overlay = std::mem::take(&mut writer.spare_overlay);
+        let batch = &mut writer.write_batch;
+        let mut closed = state.close(group, &self.published, &mut overlay, batch);
+        shared.expiry_index.lock().on_apply_batch_closed();
+        self.apply_states
+            .set_open_bytes(&shared, state.memory_bytes());
+        drop(state); // execution may continue while the rows are encoded
+        closed.add_rows(&overlay, batch);
+        overlay.clear();
+        writer.spare_overlay = overlay;
+        writer.closed_batches.push(closed);
+    }
+
+    /// Writes the closed apply batches, if any. Then *publishes* them: makes them and their split
+    /// children visible to readers atomically.
+    fn write_closed_batches(
+        &self,
+        writer: &mut Writer,
+        no_slowdown: bool,
+    ) -> Result<(), StoreError> {
+        if writer.closed_batches.is_empty() {
+            return Ok(());
+        }
+        self.write_to_rocksdb(writer, no_slowdown)?;
+        let mut written = std::mem::take(&mut writer.closed_batches);
+        for closed in &mut written {
+            self.apply_states.on_batch_written(closed);
+        }
+        let mut published = self.published.lock();
+        published.pending_write = None;
+        for closed in written {
+            published.on_batch_written(closed.state_after_write(), closed.split_off);
+        }
+        Ok(())
+    }
+
+    /// Writes the write batch to RocksDB.
+    ///
+    /// SAFETY: a read snapshot's revision matches its contents exactly, even during a concurrent
+    /// write.
+    /// Claim:   a snapshot from `read_snapshot` contains all commands up to its revision, and no
+    ///          others.
+    /// Why:     each write consumes one RocksDB sequence number, so `visible_from`, the number at
+    ///          which the batch becomes visible, is known in advance. `pending_write` announces it
+    ///          with the new revisions until they are published. A snapshot that has reached
+    ///          `visible_from` contains the whole batch, and takes its revision from
+    ///          `pending_write`. Any other snapshot contains none of the batch.
+    /// Assumes: RocksDB makes a batch visible atomically. All apply batches are written here, one
+    ///          write at a time. Snapshots are taken under the `published` lock.
+    /// Tested:  the assertion below; `tests/store/concurrent.rs`, read snapshots during writes.
+    fn write_to_rocksdb(&self, writer: &mut Writer, no_slowdown: bool) -> Result<(), StoreError> {
+        let (closed, batch) = (&writer.closed_batches, &mut writer.write_batch);
+        let visible_from = self.database.db.latest_sequence_number() + u64::from(batch.count());
+        self.published.lock().pending_write = Some(PendingWrite {
+            visible_from,
+            groups: closed.iter().map(ClosedBatch::state_after_write).collect(),
+        });
+        // Invalidates the cached rows of the keys that `batch` writes.
+        self.row_cache
+            .record_writes(batch.overlay_keys(), visible_from);
+        let result = self.database.write(batch.finish(), no_slowdown);
+        if result.is_err() {
+            self.published.lock().pending_write = None;
+        }
+        result?;
+        assert_eq!(
+            self.database.db.latest_sequence_number(),
+            visible_from,
+            "RocksDB was written to without holding the writer lock"
+        );
+        if batch.deletions() > 0 {
+            let mut sample = self.deletion_sample.lock();
+            batch.deleted_keys().for_each(|key| sample.add(key));
+        }
+        self.flusher.count_write(batch);
+        Ok(())
+    }
+
+    /// Writes rows that do not come from the log, and flushes them. RocksDB's WAL is off, so only a
+    /// flush makes a write durable. The caller holds the `writer` lock.
+    fn write_durably(&self, mut batch: WriteBatchBuilder) -> Result<(), StoreError> {
+        self.database
+            .write(batch.finish(), /* no_slowdown */ false)?;
+        self.flusher.flush_memtables()
+    }
+
+    /// Durably stores a group's `GroupState` and encoded `LogBase`. Changes nothing in memory but
+    /// the flushed indexes.
+    fn write_state(
+        &self,
+        group: u32,
+        descriptor: &RangeDescriptor,
+        applied: AppliedPosition,
+        log_base: &[u8],
+    ) -> Result<(), StoreError> {
+        let mut batch = WriteBatchBuilder::started();
+        put_group_state(&mut batch, group, descriptor, applied);
+        batch.put_metadata(&log_base_key(group), log_base);
+        self.write_durably(batch)?;
+        // The flush also persisted all other groups, so update the last durable index of each.
+        self.flusher.reload_flushed_indexes()
     }
 
     /// Returns true if `take_split_children` would return a group.
@@ -313,43 +429,6 @@ impl Store {
         self.flusher.flush()
     }
 
-    /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
-    /// so do not call it on the Node.js event loop thread.
-    pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
-        self.flusher.reload_flushed_indexes_if_stale()
-    }
-
-    /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
-    /// memtables, and compactions drop tombstones only from table files.
-    pub fn has_many_deletions(&self) -> bool {
-        self.flusher.has_many_deletions()
-    }
-
-    /// Returns the bytes written since the last explicit flush. Flushes that RocksDB starts itself
-    /// do not reset this count. The call is cheap.
-    pub fn written_bytes(&self) -> u64 {
-        self.flusher.written_bytes()
-    }
-
-    /// Returns an upper bound on the bytes that are written but not flushed. Unlike
-    /// `written_bytes`, it also falls when RocksDB flushes by itself.
-    pub fn unflushed_bytes(&self) -> u64 {
-        self.flusher.unflushed_bytes()
-    }
-
-    /// Updates the estimate of the garbage, and returns true if the caller should flush and then
-    /// call `start_reclaim`. Call it about once a second. Also call it with `will_flush` before a
-    /// flush for any other reason, after which the deleted rows could no longer be looked up. May
-    /// read from disk.
-    pub fn is_reclaim_due(&self, now_ms: u64, will_flush: bool) -> bool {
-        self.reclaimer.lock().is_due(now_ms, will_flush)
-    }
-
-    /// Starts to compact the key range of the garbage in the background.
-    pub fn start_reclaim(&self) {
-        self.reclaimer.lock().start();
-    }
-
     // Reads.
 
     /// Takes a snapshot of the group's applied state. Callers share one snapshot among all reads of
@@ -359,126 +438,6 @@ impl Store {
     /// Returns `None` if the group has no state on this node. Do not treat that as an empty group.
     pub fn read_snapshot(&self, group: u32) -> Option<ReadSnapshot> {
         self.published.snapshot(group).ok()
-    }
-
-    /// Handles an encoded `ReadBatch` and appends a `ReadResult` to `out`. Values that would exceed
-    /// the size limit of a response are omitted and flagged.
-    ///
-    /// With `ReadTier::Memory`, returns false and appends nothing if a key is not cached. Fails
-    /// with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another group
-    /// serves its keys.
-    pub fn read(
-        &self,
-        snapshot: &ReadSnapshot,
-        batch: &[u8],
-        tier: ReadTier,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, StoreError> {
-        match tier {
-            ReadTier::Memory => {
-                let mut unlimited_budget = usize::MAX;
-                self.read_cached_within(snapshot, batch, &mut unlimited_budget, out)
-            }
-            ReadTier::All => {
-                let request = parse_read(batch)?;
-                let snapshot = &*self.cross_shard.select(&request, snapshot)?;
-                let start = out.len();
-                let result = read_from_disk(snapshot, &self.row_cache, &request, out);
-                if result.is_err() {
-                    out.truncate(start);
-                }
-                result.map(|()| true)
-            }
-        }
-    }
-
-    /// Like `read` with `ReadTier::Memory`, for a latency-sensitive thread. Also returns false if
-    /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
-    /// read does not complete.
-    pub fn read_cached_within(
-        &self,
-        snapshot: &ReadSnapshot,
-        batch: &[u8],
-        budget_bytes: &mut usize,
-        out: &mut Vec<u8>,
-    ) -> Result<bool, StoreError> {
-        let request = parse_read(batch)?;
-        let snapshot = &*self.cross_shard.select(&request, snapshot)?;
-        let start = out.len();
-        let result = read_from_memory(snapshot, &self.row_cache, &request, budget_bytes, out);
-        if !matches!(result, Ok(true)) {
-            out.truncate(start);
-        }
-        result
-    }
-
-    /// Appends the current value of `key` to `out`, reading only from memory. `NotInMemory` tells
-    /// the caller to fall back to `read`. It is returned if the key is not cached, is not served by
-    /// this group, or is locked by a transaction.
-    pub fn get_cached(
-        &self,
-        group: u32,
-        key: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Result<CachedRead, StoreError> {
-        point::get_cached(&self.published, &self.row_cache, group, key, out)
-    }
-
-    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`. May read from disk.
-    ///
-    /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
-    /// snapshot is released after its last page.
-    ///
-    /// Fails with `SnapshotLost` if the snapshot was released or belongs to another group, and with
-    /// `TooManySnapshots` if no more can be pinned. Fails with `WrongShard` if the group does not
-    /// serve the whole range, or has no state on this node.
-    pub fn scan(
-        &self,
-        group: u32,
-        request: &[u8],
-        now_ms: u64,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
-        let (published, pinned, cross_shard) =
-            (&self.published, &self.scan_snapshots, &self.cross_shard);
-        scan::scan(published, pinned, cross_shard, group, request, now_ms, out)
-    }
-
-    /// Releases a pinned read snapshot. Unknown ids are ignored.
-    pub fn close_scan_snapshot(&self, id: u64) {
-        self.scan_snapshots.lock().release(id);
-    }
-
-    /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
-    pub fn expire_scan_snapshots(&self, now_ms: u64) {
-        self.scan_snapshots.lock().expire(now_ms);
-    }
-
-    /// Handles a `ChangeRequest` and appends a `ChangePage` to `out`. May read from disk. The page
-    /// is empty if this replica has not reached the requested position.
-    ///
-    /// Fails with `HistoryLost` if the position is too old or invalid, and with `WrongShard` if the
-    /// group has no state on this node.
-    pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
-        let request = parse_changes(request)?;
-        read_change_page(&self.published.snapshot(group)?, request, out)
-    }
-
-    /// Scans the keys of the shard with id `group`, starting at the key `first`. Stops once it has
-    /// seen `target_bytes` of live (unexpired) keys and values, or reaches `ROWS_MAX` or
-    /// `BYTES_MAX`. May read from disk.
-    ///
-    /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
-    /// scanned. The caller continues after that key, or splits the shard there once it has counted
-    /// enough bytes. Appends nothing if there are no keys, or if `first` is outside the shard.
-    pub fn measure_live_bytes(
-        &self,
-        group: u32,
-        first: &[u8],
-        target_bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<(), StoreError> {
-        size::measure_live_bytes(&self.published.snapshot(group)?, first, target_bytes, out)
     }
 
     /// Returns a Raft group's key range and the approximate size of its data on disk. Returns
@@ -514,57 +473,10 @@ impl Store {
         expiry_search::find_expired_keys(&self.published, &state, group, out)
     }
 
-    // Cross-shard transactions and snapshots.
-
     /// Returns the group's prepared and imported locks, as of the last write to RocksDB. Does no
     /// I/O.
     pub fn txn_locks(&self, group: u32) -> Vec<TxnLockInfo> {
         self.published.txn_locks(group).infos()
-    }
-
-    /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
-    /// new. That state stays readable even if the group is split or removed. Returns the locks on
-    /// its keys.
-    pub fn pin_cross_shard_snapshot(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-    ) -> Result<Vec<TxnLockInfo>, StoreError> {
-        let snapshot = self.published.snapshot(group)?;
-        Ok(self.cross_shard.pin(snapshot_id, snapshot))
-    }
-
-    /// Returns one chunk of a lock's write set, as the snapshot's part of `coordinator` has it.
-    pub fn pinned_write_set(
-        &self,
-        snapshot_id: u64,
-        coordinator: u32,
-        lock_id: &[u8],
-        chunk_index: usize,
-    ) -> Result<Vec<u8>, StoreError> {
-        let lock_id = lock_id.try_into().map_err(|_| StoreError::SnapshotLost)?;
-        let snapshot = self.cross_shard.part_for_group(snapshot_id, coordinator);
-        let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
-        let txn_locks = &snapshot.descriptor().txn_locks;
-        Ok(txn_locks
-            .write_set_chunk(LockId(lock_id), chunk_index as u64)
-            .encode())
-    }
-
-    /// Makes the snapshot's part of `group` show the writes in `chunk`, a result of
-    /// `pinned_write_set`. The chunks of a lock must be passed in order.
-    pub fn resolve_pinned_lock(
-        &self,
-        snapshot_id: u64,
-        group: u32,
-        chunk: &[u8],
-    ) -> Result<(), StoreError> {
-        self.cross_shard.resolve_lock(snapshot_id, group, chunk)
-    }
-
-    /// Releases a cross-shard snapshot. Unknown ids are ignored.
-    pub fn close_cross_shard_snapshot(&self, snapshot_id: u64) {
-        self.cross_shard.close(snapshot_id);
     }
 
     // Raft snapshots, merges and the removal of replicas.
@@ -573,15 +485,6 @@ impl Store {
     /// to RocksDB are not included. Returns `None` if the group has no state on this node.
     pub fn export(&self, group: u32) -> Option<Export> {
         self.read_snapshot(group).map(Export::new)
-    }
-
-    /// Like `export`, but reads the group's state from a cross-shard snapshot: a point-in-time view
-    /// of several shards (groups). Returns `None` if this node does not hold that view of the
-    /// group.
-    pub fn export_cross_shard_snapshot(&self, snapshot_id: u64, group: u32) -> Option<Export> {
-        self.cross_shard
-            .part_for_group(snapshot_id, group)
-            .map(Export::new)
     }
 
     /// Creates an empty staged state. Pass it to `install_state` or `discard_staged_state`. After a
@@ -602,7 +505,15 @@ impl Store {
         rows: &mut dyn Iterator<Item = (&'r [u8], &'r [u8])>,
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
-        let mut batch = staged.write_batch(rows);
+        let mut batch = WriteBatchBuilder::started();
+        let (data_keyspace, group_keyspace) =
+            (staged.data_keyspace.id(), staged.group_keyspace.id());
+        for (key, value) in rows {
+            // A row exported into a Raft snapshot has no keyspace id. Choose the keyspace to which
+            // this kind of row belongs.
+            let (prefix, suffix) = locate_exported_row(key, data_keyspace, group_keyspace);
+            batch.put(&prefix, suffix, /* value_header */ &[], value);
+        }
         self.flusher.count_write(&batch);
         self.database.write(batch.finish(), /* no_slowdown */ false)
     }
@@ -625,6 +536,18 @@ impl Store {
     /// now begin. It is stored until `delete_log_base`.
     ///
     /// After an error, call this again, because the old state may already be lost.
+    ///
+    /// SAFETY: a mixture of the two states is never visible.
+    /// Claim:   reads, the execution of log entries and a reopened store see either the old state
+    ///          or the new one.
+    /// Why:     the new state is written into a fresh keyspace that has no readers. Then a single
+    ///          metadata row switches the group's keyspace and applied position (its last applied
+    ///          log entry). RocksDB flushes memtables in order, so a crash leaves either the old
+    ///          row, or the new row with all of the new state. Existing readers continue in the old
+    ///          keyspace, which is kept until they finish.
+    /// Assumes: the group's log entries are not applied during the switch (`ApplyQueue::suspend`).
+    /// Tested:  `tests/store/replace.rs`; `tests/snapshot/crash.rs`, which crashes between any two
+    ///          steps.
     pub fn install_state(
         &self,
         group: u32,
@@ -633,9 +556,26 @@ impl Store {
         applied: AppliedPosition,
         log_base: &[u8],
     ) -> Result<(), StoreError> {
-        let descriptor = staged.descriptor(key_range);
-        let mut writer = self.writer.lock();
-        writer.replace_group(group, descriptor, applied, log_base)
+        let writer = &mut *self.writer.lock();
+        let staged = staged.clone();
+        let descriptor =
+            RangeDescriptor::new(staged.data_keyspace, staged.group_keyspace, key_range);
+        // The new state supersedes this group's closed batch, so the queue is cleared below. Write
+        // it first if that would lose the changes of another group, or a group from a split.
+        let must_write_first =
+            |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
+        if writer.closed_batches.iter().any(must_write_first) {
+            self.write_closed_batches(writer, /* no_slowdown */ false)?;
+        }
+        // The new state may contain locks of cross-shard transactions.
+        let txn_locks = TxnLocks::load(&self.database, descriptor.group_keyspace.id())?;
+        let descriptor = descriptor.with_txn_locks(txn_locks);
+        self.write_state(group, &descriptor, applied, log_base)?;
+        let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
+        writer.closed_batches.clear();
+        self.apply_states.insert(group, apply_state);
+        self.published.lock().install(group, descriptor, applied);
+        Ok(())
     }
 
     /// Durably overwrites the group's stored applied position, and stores `log_base` as
@@ -647,11 +587,11 @@ impl Store {
         applied: AppliedPosition,
         log_base: &[u8],
     ) -> Result<(), StoreError> {
-        let mut writer = self.writer.lock();
+        let _writer = self.writer.lock();
         // The group is missing if it has no applied state on this node.
         let descriptor = self.published.descriptor(group);
         let descriptor = descriptor.ok_or(StoreError::WrongShard)?;
-        writer.write_state(group, &descriptor, applied, log_base)
+        self.write_state(group, &descriptor, applied, log_base)
     }
 
     /// Returns each stored `LogBase`, encoded, with its group. After a crash, the group's Raft log
@@ -672,16 +612,41 @@ impl Store {
         self.database.write(batch.finish(), /* no_slowdown */ false)
     }
 
-    /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
-    /// `key` excludes the keyspace id.
-    pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
-        is_valid_row(key, value)
-    }
-
     /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are
     /// none.
     pub fn collect_garbage(&self) -> Result<(), StoreError> {
-        replace::collect_garbage(&self.published, &self.writer, &self.database, &self.flusher)
+        let mut wants_flush = false;
+        loop {
+            let next = self.published.lock().keyspaces.take_deletable_garbage();
+            let Some(garbage) = next else { break };
+            match self.delete_garbage(&garbage) {
+                Ok(is_large) => wants_flush |= is_large,
+                Err(error) => {
+                    self.published.lock().keyspaces.add_garbage(garbage);
+                    return Err(error);
+                }
+            }
+        }
+        if wants_flush {
+            self.flusher.flush_memtables()?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the deleted range was large. The caller then flushes, because compaction
+    /// reclaims the disk space only once the deletion has left the memtable.
+    fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
+        let _writer = self.writer.lock();
+        if let Some((from, end)) = &garbage.rows {
+            return self.database.delete_rows(from, end);
+        }
+        // `delete_keyspace` deletes table files, which a crash does not undo. So first flush the
+        // write by which the group gave up the keyspace, unless that is known to be durable.
+        // Otherwise a crash could restore a group state that refers to those files.
+        if !garbage.is_durably_orphaned {
+            self.flusher.flush_memtables()?;
+        }
+        self.database.delete_keyspace(garbage.keyspace.id())
     }
 
     /// Returns the keyspaces into which to load one shard. Its client keys go into the data
@@ -699,8 +664,26 @@ impl Store {
         is_meta_group: bool,
     ) -> Result<StagedState, StoreError> {
         let _writer = self.writer.lock();
-        let (database, published) = (&self.database, &self.published);
-        merge::stage_shard(database, published, merged, key_range, is_meta_group)
+        let group_keyspace = match is_meta_group {
+            true => merged.group_keyspace.clone(),
+            false => self.published.lock().keyspaces.allocate(),
+        };
+        let data_keyspace = match key_range.system {
+            // This group has only system keys (cluster metadata), which describe the placement of
+            // the old shards. They are obsolete after the merge, so they go into a scratch
+            // keyspace.
+            true => self.published.lock().keyspaces.allocate(),
+            false => merged.data_keyspace.clone(),
+        };
+        for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
+            if self.database.has_rows(&from, &end)? {
+                self.database.delete_rows(&from, &end)?;
+            }
+        }
+        Ok(StagedState {
+            data_keyspace,
+            group_keyspace,
+        })
     }
 
     /// Makes `merged` the state of `group`, which then serves all keys, and deletes the state of
@@ -723,15 +706,57 @@ impl Store {
     /// from this node. The node can still rejoin the group, because it then gets a higher replica
     /// id. Both changes are durable on return. Call `finish_removal` after deleting the log. After
     /// an error, call `remove` again.
+    ///
+    /// SAFETY: a removed replica does not come back.
+    /// Claim:   after a crash, the group is either unchanged, or deleted and covered by a
+    ///          tombstone.
+    /// Why:     one flushed write deletes the metadata row and stores the tombstone. The group's
+    ///          Raft log is deleted only afterwards; until then the tombstone is marked as in
+    ///          progress. A group that was split off from this one does not need the deleted log to
+    ///          be created again after a crash, because the same flush makes its state durable too.
+    /// Assumes: the group's log is not applied concurrently (`ApplyQueue::suspend`).
+    /// Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
+    ///          every file operation.
     pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
-        let (writer, states) = (&mut self.writer.lock(), &self.apply_states);
-        removal::remove(writer, states, &self.published, group, replica_id)
+        let writer = &mut *self.writer.lock();
+        // First write the batches of changes that are already queued for RocksDB. If they were
+        // written after the removal, they could recreate the group.
+        self.write_closed_batches(writer, /* no_slowdown */ false)?;
+        let previous = self.published.lock().tombstones.get(&group).copied();
+        let tombstone = Tombstone {
+            replica_id: replica_id.max(previous.map_or(0, |tombstone| tombstone.replica_id)),
+            is_removal_in_progress: true,
+        };
+        let mut batch = WriteBatchBuilder::started();
+        batch.delete(&METADATA_PREFIX, &state_key(group));
+        // This row, if any, records where the log must begin after a Raft snapshot was installed.
+        batch.delete(&METADATA_PREFIX, &log_base_key(group));
+        batch.put_metadata(&tombstone_key(group), &tombstone.encode());
+        self.write_durably(batch)?;
+        // Forget the group in memory too: in `apply_states`, which applying the log uses, and in
+        // `published`, which readers use. Then schedule the deletion of its data.
+        self.apply_states.remove(group);
+        self.published.lock().remove(group, tombstone);
+        Ok(())
     }
 
     /// Durably records that the group's log is deleted. From then on, a new replica of the group
     /// may be created.
     pub fn finish_removal(&self, group: u32) -> Result<(), StoreError> {
-        removal::finish_removal(&mut self.writer.lock(), &self.published, group)
+        let _writer = self.writer.lock();
+        let tombstone = self.published.lock().tombstones.get(&group).copied();
+        let Some(tombstone) = tombstone.filter(|tombstone| tombstone.is_removal_in_progress) else {
+            return Ok(());
+        };
+        let finished = Tombstone {
+            is_removal_in_progress: false,
+            ..tombstone
+        };
+        let mut batch = WriteBatchBuilder::started();
+        batch.put_metadata(&tombstone_key(group), &finished.encode());
+        self.write_durably(batch)?;
+        self.published.lock().tombstones.insert(group, finished);
+        Ok(())
     }
 
     /// Returns each group that has a tombstone, with the highest removed replica id.
@@ -753,37 +778,27 @@ impl Store {
         unfinished.map(|(group, _)| *group).collect()
     }
 
-    // Consistency checks.
-
-    /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
-    /// on all replicas at that position. Without a valid `CachedDigest`, this reads every row of
-    /// the group, possibly from disk. Log entries whose effects are not yet written to RocksDB are
-    /// not included. A group without state on this node yields the default position and an empty
-    /// string.
-    pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
-        self.digests.digest(&self.published, group)
-    }
-
-    /// Starts a digest of the group's applied state, which replaces any earlier one of the group.
-    /// Later writes do not affect it. Returns the applied index that it describes, or 0 if the
-    /// group has no state on this node. Does no I/O.
-    pub fn start_digest(&self, group: u32) -> u64 {
-        let export = self.export(group);
-        export.map_or(0, |export| self.digests.start(group, export))
-    }
-
-    pub fn started_digest(&self, group: u32) -> Option<IncrementalDigest> {
-        self.digests.started(group)
-    }
-
-    /// Releases the RocksDB snapshot of the group's digest, if one was started.
-    pub fn stop_digest(&self, group: u32) {
-        self.digests.stop(group);
-    }
-
     /// Fault injection: flips a bit of a key's value, durably and without a log entry. Returns
     /// false if the group has no such key, or its value is empty.
     pub fn alter_value(&self, group: u32, key: &[u8]) -> Result<bool, StoreError> {
-        self.writer.lock().alter_value(group, key)
+        let _writer = self.writer.lock();
+        let Ok(snapshot) = self.published.snapshot(group) else {
+            return Ok(false);
+        };
+        let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
+        let Some(mut row) = snapshot.get(&prefix, key)?.map(|row| row.to_vec()) else {
+            return Ok(false);
+        };
+        if StoredValue::parse(&row)?.bytes.is_empty() {
+            return Ok(false);
+        }
+        *row.last_mut().expect("the value is not empty") ^= 1;
+        let mut batch = WriteBatchBuilder::started();
+        batch.put(&prefix, key, /* value_header */ &[], &row);
+        let visible_from = self.database.db.latest_sequence_number() + 1;
+        self.row_cache
+            .record_writes([&[&prefix[..], key].concat()[..]], visible_from);
+        self.write_durably(batch)?;
+        Ok(true)
     }
 }

@@ -6,11 +6,11 @@
 //! and *acknowledges* the last sequence number whose reply has arrived (0 by default). A key's
 //! *revision* identifies the command that last wrote it, as in etcd. An absent key has revision 0.
 //!
-//! `verify_batch` only validates. The `parse_...` functions validate and return the contents.
+//! The `parse_...` functions validate and return the contents.
 
 use eraft_core::command::{
-    BatchError, BatchSummary, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits,
-    parse_batch, parse_read, parse_scan, verify_batch,
+    BatchError, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, flag, kind, limits, parse_batch,
+    parse_read, parse_scan,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -51,18 +51,15 @@ fn error_of<T>(outcome: Result<T, BatchError>) -> Option<u16> {
 fn assert_valid_with_command_count(command_count: usize, batch: Batch) {
     let command_count = command_count as u32;
     assert_eq!(
-        verify_batch(&batch.encode()),
-        Ok(BatchSummary {
-            command_count,
-            register: false, // The batch does not open a session.
-        })
+        parse_batch(&batch.encode()).map(|batch| (batch.count, batch.register)),
+        Ok((command_count, false))
     );
     assert_eq!(batch.command_count(), command_count);
 }
 
 #[track_caller]
 fn assert_rejected(error_code: u16, batch: Batch) {
-    assert_eq!(error_of(verify_batch(&batch.encode())), Some(error_code));
+    assert_eq!(error_of(parse_batch(&batch.encode())), Some(error_code));
 }
 
 #[track_caller]
@@ -266,10 +263,11 @@ fn a_transaction_with_a_key_or_a_missing_sub_command_is_rejected() {
 
 #[test]
 fn a_batch_that_opens_a_session_has_a_secret_and_nothing_else() {
-    let summary = verify_batch(&Batch::open_session().encode()).unwrap();
+    let bytes = Batch::open_session().encode();
+    let summary = parse_batch(&bytes).unwrap();
     let opens_session = summary.register;
     assert!(opens_session);
-    assert_eq!(summary.command_count, 1);
+    assert_eq!(summary.count, 1);
 
     assert_bad_request(Batch::open_session().with_secret(NO_SECRET));
     assert_bad_request(Batch::open_session().put(b"k", b"v"));
@@ -333,11 +331,11 @@ fn malformed_encodings_are_rejected() {
     // Trailing bytes count as overhead of the encoding, and these take it over its limit.
     let with_trailing_bytes = [valid().encode(), vec![0; ENCODING_OVERHEAD_BYTES_MAX]].concat();
     assert_eq!(
-        error_of(verify_batch(&with_trailing_bytes)),
+        error_of(parse_batch(&with_trailing_bytes)),
         Some(BAD_REQUEST)
     );
 
-    let error_of_zeros = |length| error_of(verify_batch(&vec![0; length]));
+    let error_of_zeros = |length| error_of(parse_batch(&vec![0; length]));
     assert_eq!(
         error_of_zeros(limits::BATCH_BYTES_MAX + 1),
         Some(BATCH_TOO_LARGE)

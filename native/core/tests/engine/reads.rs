@@ -173,7 +173,7 @@ fn a_scan_reads_from_its_rocksdb_snapshot_until_the_snapshot_is_closed() {
     );
 
     engine
-        .with_store(|store| store.close_scan_snapshot(page.snapshot_id))
+        .with_store(|store| store.scanner.close_scan_snapshot(page.snapshot_id))
         .unwrap();
     assert_eq!(
         error_code(engine.scan_first_two_keys(at_snapshot)),

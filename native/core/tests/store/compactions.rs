@@ -175,7 +175,9 @@ fn removing_a_group_frees_its_space_under_a_shared_key_prefix() {
 fn is_reclaim_due_at_second(db: &DiskStore, second: u64) -> bool {
     let is_caller_about_to_flush = false;
     db.store
-        .is_reclaim_due(second * 1000, is_caller_about_to_flush)
+        .reclaimer
+        .lock()
+        .is_due(second * 1000, is_caller_about_to_flush)
 }
 
 #[test]
@@ -201,7 +203,7 @@ fn deleted_values_are_reclaimed_without_further_writes() {
     assert!(is_reclaim_due_at_second(&db, 80));
 
     let checksum = db.flush_and_checksum();
-    db.store.start_reclaim();
+    db.store.reclaimer.lock().start();
     wait_until(|| db.sst_bytes() < 2 * MIB);
     assert!(!is_reclaim_due_at_second(&db, 90));
     assert!(!is_reclaim_due_at_second(&db, 900));

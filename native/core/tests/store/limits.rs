@@ -73,7 +73,7 @@ fn many_appends_to_one_large_value_keep_one_copy_in_memory() {
 
     // The apply batch is still *open*: executed, but not written. In its memory, one copy of the
     // value takes 0.9 MB, and the bookkeeping of the 20,000 appends about 1 MB.
-    let apply_batch_bytes = db.store().open_batch_bytes(GROUP);
+    let apply_batch_bytes = db.store().apply_states.open_bytes(GROUP);
     assert!(apply_batch_bytes < 2_000_000, "{apply_batch_bytes}");
     db.write_buffered_changes().unwrap();
     assert_eq!(db.value(b"big").unwrap().len(), 920_000);

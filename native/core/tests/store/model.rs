@@ -8,7 +8,7 @@
 //! changes in memory. *Writing* puts the buffered changes into RocksDB, where reads see them. Only
 //! then does the record count as *applied*.
 
-use eraft_core::command::verify_batch;
+use eraft_core::command::parse_batch;
 use eraft_core::store::{StoreError, StoreLimits};
 use proptest::prelude::*;
 
@@ -132,7 +132,7 @@ impl Harness {
         let mut expected = Vec::new();
         for spec in specs {
             let batch = self.build_batch(spec);
-            verify_batch(&batch.encode()).expect("a valid batch");
+            parse_batch(&batch.encode()).expect("a valid batch");
             if matches!(spec, BatchSpec::OpenSession) {
                 // A session's id is the revision of the command that opens it.
                 self.session_ids.push(revision);

@@ -35,7 +35,7 @@ fn open(path: &Path) -> Result<Store, StoreError> {
 /// Returns the index of the last record that is durable in an SST file. `Store::flushed_index`
 /// alone would miss the flushes that RocksDB starts by itself.
 fn reload_flushed_index(store: &Store) -> u64 {
-    store.reload_flushed_indexes_if_stale().unwrap();
+    store.flusher.reload_flushed_indexes_if_stale().unwrap();
     store.flushed_index(GROUP)
 }
 

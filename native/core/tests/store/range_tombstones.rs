@@ -52,9 +52,9 @@ fn a_large_deletion_does_not_write_one_tombstone_per_key() {
     let mut db = store_with_range_tombstone_threshold(100);
     db.apply((1..=200).fold(Batch::new(), |batch, key| batch.put(&[key], b"v")));
     // `written_bytes` adds up the sizes of the writes to RocksDB.
-    let before = db.store().written_bytes();
+    let before = db.store().flusher.written_bytes();
     db.apply(Batch::new().delete_all());
-    let deletion_bytes = db.store().written_bytes() - before;
+    let deletion_bytes = db.store().flusher.written_bytes() - before;
     // 200 separate tombstones would take more than 2 bytes each.
     assert!(deletion_bytes < 200 * 2, "{deletion_bytes} bytes");
 }

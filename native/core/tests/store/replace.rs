@@ -7,12 +7,12 @@
 use std::ops::Range;
 use std::thread;
 
-use eraft_core::store::{AppliedPosition, KeyRange, ReadTier, Store, StoreError};
+use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError, is_valid_row};
 
 use crate::support::batches::batch_status::APPLIED;
 use crate::support::batches::{Batch, GROUP, LogBuilder, encode_read_request};
 use crate::support::stores::{
-    MemoryRead, Row, StoreHelpers, TestStore, WITHOUT_REPLIES, as_slices, collect_rows,
+    MemoryRead, ReadTier, Row, StoreHelpers, TestStore, WITHOUT_REPLIES, as_slices, collect_rows,
 };
 
 /// Small, so that a state is staged in several calls.
@@ -99,11 +99,7 @@ fn delete_unowned_rows_and_flush(db: &TestStore) {
 #[test]
 fn an_installed_state_completely_replaces_the_old_one() {
     let new = state_of(&with_sessions(5, store_with(10..60, b"new")));
-    assert!(
-        new.rows
-            .iter()
-            .all(|(key, value)| Store::is_valid_row(key, value))
-    );
+    assert!(new.rows.iter().all(|(key, value)| is_valid_row(key, value)));
     let mut db = store_with(0..30, b"old");
     // The install must drop this change.
     put_buffered(&mut db, b"buffered");

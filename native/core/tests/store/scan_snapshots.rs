@@ -27,7 +27,9 @@ fn store_with_two_keys(options: StoreOptions) -> TestStore {
 fn read_first_page(db: &TestStore, snapshot_id: u64, AtMs(now): AtMs) -> Result<u64, StoreError> {
     let request = ScanRequest::all_keys().limit(1).in_snapshot(snapshot_id);
     let mut page = Vec::new();
-    db.store().scan(GROUP, &request.encode(), now, &mut page)?;
+    db.store()
+        .scanner
+        .scan(GROUP, &request.encode(), now, &mut page)?;
     Ok(decode_scan_page(&page).snapshot_id)
 }
 
@@ -59,10 +61,10 @@ fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
     // The expiry of `idle` has made room for another snapshot.
     let _abandoned = pin_snapshot(db, AtMs(200)).unwrap();
 
-    db.store().close_scan_snapshot(active);
+    db.store().scanner.close_scan_snapshot(active);
     assert_eq!(read_first_page(db, active, AtMs(200)), Err(SnapshotLost));
     // The abandoned snapshot has now been idle for 101 ms.
-    db.store().expire_scan_snapshots(/* now_ms */ 301);
+    db.store().scanner.expire_scan_snapshots(/* now_ms */ 301);
     assert_eq!(db.pinned_snapshot_count(), 0);
 }
 

@@ -11,7 +11,7 @@
 //! kind of command. A `Batch` holds the commands of one request. Times are in milliseconds.
 
 use eraft_core::command::{flag, kind};
-use eraft_core::store::{Deadlines, Store, StoreError};
+use eraft_core::store::{Deadlines, StoreError, is_valid_row};
 
 use crate::support::batches::batch_status::{APPLIED, KEY_LOCKED};
 use crate::support::batches::{Batch, Command, GROUP as PARTICIPANT, ScanRequest};
@@ -123,7 +123,7 @@ impl ShardedStore {
     fn validate_and_restart(&mut self) {
         for group in self.store().groups() {
             for (key, value) in self.rows_of(group) {
-                assert!(Store::is_valid_row(&key, &value));
+                assert!(is_valid_row(&key, &value));
             }
         }
         self.flush();

@@ -5,8 +5,8 @@
 //! for reading one group. Reading from *memory* uses only the memtables and the caches.
 
 use eraft_core::store::{
-    AppliedPosition, ApplyMode, CachedRead, Export, KeyRange, ReadSnapshot, ReadTier, StagedState,
-    Store, StoreError,
+    AppliedPosition, ApplyMode, CachedRead, Export, KeyRange, ReadSnapshot, StagedState, Store,
+    StoreError,
 };
 
 use super::batches::{
@@ -92,8 +92,12 @@ pub trait StoreHelpers {
         request: &[u8],
         tier: ReadTier,
     ) -> Result<Option<ReadResult>, StoreError> {
-        let (outcome, output) =
-            capture_output(|out| self.store().read(snapshot, request, tier, out));
+        let reader = &self.store().reader;
+        let mut budget = usize::MAX;
+        let (outcome, output) = capture_output(|out| match tier {
+            ReadTier::All => reader.read(snapshot, request, out).map(|()| true),
+            ReadTier::Memory => reader.read_cached_within(snapshot, request, &mut budget, out),
+        });
         let is_complete = outcome == Ok(true);
         if !is_complete {
             assert!(output.is_empty(), "an incomplete read must write no output");
@@ -140,13 +144,15 @@ pub trait StoreHelpers {
     ) -> bool {
         let request = encode_read_request(&as_slices(keys));
         self.store()
+            .reader
             .read_cached_within(snapshot, &request, budget_bytes, &mut Vec::new())
             .unwrap()
     }
 
     /// Reads the current value of one key, without a snapshot.
     fn get_from_memory(&self, group: u32, key: &[u8]) -> MemoryRead {
-        let (outcome, value) = capture_output(|out| self.store().get_cached(group, key, out));
+        let (outcome, value) =
+            capture_output(|out| self.store().reader.get_cached(group, key, out));
         match outcome.unwrap() {
             CachedRead::Found => MemoryRead::Found(value),
             CachedRead::Absent => MemoryRead::Absent,
@@ -157,7 +163,8 @@ pub trait StoreHelpers {
     /// Runs an encoded scan request, and returns the encoded page of keys.
     fn scan_encoded(&self, group: u32, request: &[u8]) -> Result<Vec<u8>, StoreError> {
         let now_ms = 0; // The time stands still, so the snapshot of a scan never expires.
-        let (outcome, page) = capture_output(|out| self.store().scan(group, request, now_ms, out));
+        let (outcome, page) =
+            capture_output(|out| self.store().scanner.scan(group, request, now_ms, out));
         assert!(
             outcome.is_ok() || page.is_empty(),
             "a failed scan must write no output"
@@ -178,7 +185,7 @@ pub trait StoreHelpers {
 
     /// Returns the group's applied position, and a checksum of its state at that position.
     fn checksum_of(&self, group: u32) -> (AppliedPosition, String) {
-        self.store().digest(group).unwrap()
+        self.store().digests.digest(group).unwrap()
     }
 
     fn sst_bytes(&self) -> u64 {
@@ -284,4 +291,11 @@ fn call_and_decode_replies(
         position,
         replies_by_record,
     })
+}
+
+/// Whether a read may access the disk.
+#[derive(Clone, Copy)]
+pub enum ReadTier {
+    Memory,
+    All,
 }

@@ -262,7 +262,9 @@ impl TestEngine {
     }
 
     pub fn state_hash_for_group(&self, group: u32) -> (u64, String) {
-        let (applied, digest) = self.try_with_store(|store| store.digest(group)).unwrap();
+        let (applied, digest) = self
+            .try_with_store(|store| store.digests.digest(group))
+            .unwrap();
         (applied.index, digest)
     }
 

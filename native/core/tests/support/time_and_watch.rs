@@ -168,6 +168,7 @@ impl Watcher {
         let mut out = Vec::new();
         shards
             .store()
+            .scanner
             .changes(self.group, builder.finished_data(), &mut out)?;
         let page = flatbuffers::root::<wire::ChangePage>(&out).unwrap();
         self.position = page.position();

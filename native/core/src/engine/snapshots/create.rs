@@ -134,7 +134,8 @@ impl Creator {
         if cross_shard_snapshot_id != 0 {
             let export = self
                 .store
-                .export_cross_shard_snapshot(cross_shard_snapshot_id, group);
+                .cross_shard
+                .export(cross_shard_snapshot_id, group);
             return export.ok_or_else(backup_aborted);
         }
         let message = "cannot create a snapshot: the group has not applied any entries";

@@ -13,7 +13,7 @@
 //!          startup finds a saved base, it repeats the rebase, which is idempotent. Nothing is
 //!          appended or applied in between: apply is suspended, and the caller gets its response
 //!          only after the last step.
-//! Assumes: `store/shard/replace.rs`; `Wal::rebase` keeps the entries after the base if the log has
+//! Assumes: `store/store.rs`; `Wal::rebase` keeps the entries after the base if the log has
 //!          the base entry with the same term, and drops all entries otherwise.
 //! Tested:  tests/snapshot/crash.rs, with a power loss at every file operation and between any two
 //!          steps.
@@ -45,7 +45,7 @@ use crate::engine::os_error;
 use crate::engine::reserve::DiskSpace;
 use crate::engine::split::SplitChildren;
 use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
-use crate::store::{LogBase, StagedState, Store};
+use crate::store::{LogBase, StagedState, Store, is_valid_row};
 use crate::wal::Wal;
 
 pub(super) struct InstallTask {
@@ -181,7 +181,7 @@ impl Installer {
             } => {
                 if !*has_pending_part {
                     *is_last = reader
-                        .verify_next(&mut |(key, value)| Store::is_valid_row(key, value))
+                        .verify_next(&mut |(key, value)| is_valid_row(key, value))
                         .map_err(|error| {
                             self.handle_read_error((group, base.index, base.term), error)
                         })?;

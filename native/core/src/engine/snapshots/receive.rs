@@ -18,7 +18,7 @@ use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::os_error::io_error;
 use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, snapshot_key_from_name};
-use crate::store::Store;
+use crate::store::{Store, is_valid_row};
 
 /// The number of the next part to send, encoded as the response payload.
 type NextPartNumber = [u8; 4];
@@ -94,7 +94,7 @@ impl Receivers {
             &path,
             &partial_path,
             announcement,
-            &mut |(key, value)| Store::is_valid_row(key, value),
+            &mut |(key, value)| is_valid_row(key, value),
         );
         let receiver = receiver?;
         let index_and_path = (receiver.announcement().index, partial_path);
@@ -154,7 +154,7 @@ impl Receivers {
         };
         let fs = self.dir.fs();
         match receiver.receive_part(fs, part_number, bytes, &mut |(key, value)| {
-            Store::is_valid_row(key, value)
+            is_valid_row(key, value)
         }) {
             Ok(()) => self.finish_or_keep(group, receiver),
             Err(error) => {

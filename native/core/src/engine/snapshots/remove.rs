@@ -1,6 +1,6 @@
 //! Permanently removes a replica from this node: its snapshots, its state in the store and its log.
 //! The removal runs as a task of the snapshot thread, so that it cannot overlap with a snapshot
-//! install. `store/shard/removal.rs` explains the order of the steps.
+//! install. `store/store.rs` explains the order of the steps.
 
 use std::sync::Arc;
 

@@ -9,23 +9,67 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
-use super::apply_batch::ApplyBatch;
-use super::sessions::SessionTable;
+use super::empty_ranges::EmptyRanges;
+use super::overlay;
+use super::overlay::Overlay;
+use super::results::ResultBuilder;
+use super::sessions::Sessions;
+use crate::command::{BatchView, Split};
 use crate::store::db::database::Database;
+use crate::store::db::keys::{NEVER, data_prefix, group_prefix, timer_prefix};
+use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::expiry_index::ExpiryIndex;
 use crate::store::shard::descriptor::RangeDescriptor;
-use crate::store::watch::change_log::ChangeLog;
+use crate::store::shard::group_state::put_group_state;
+use crate::store::shard::published::PublishedGroups;
+use crate::store::shard::split::{SplitOff, plan_split, put_split_child};
+use crate::store::txn::lock_table::TxnLocks;
+use crate::store::watch::change_log::{ChangeLog, ChangeLogHead};
 use crate::store::{AppliedPosition, StoreError};
 
-/// A group's client sessions, which deduplicate retries, and its open apply batch.
+/// A group's state after its last executed record. The overlays hold its open apply batch.
+#[derive(Default)]
 pub(in crate::store) struct ApplyState {
-    /// The group's key range and the location of its rows in RocksDB. This field and `sessions` do
-    /// not include the changes of `apply_batch`.
+    /// The group's key range and the location of its rows, as of the last closed apply batch.
     pub descriptor: Arc<RangeDescriptor>,
-    pub sessions: SessionTable,
-    pub apply_batch: ApplyBatch,
     /// The index of the last record in a closed apply batch.
     pub closed_index: u64,
+    /// The *data*: writes to client keys. An `Overlay` is an in-memory list of writes that take
+    /// precedence over RocksDB.
+    pub overlay: Overlay,
+    /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
+    /// stores its due time in its `revision` field.
+    pub timers: Overlay,
+    /// Writes to the row that holds the cluster's user accounts.
+    pub users: Overlay,
+    /// All locks of cross-shard transactions in this group, not only those that this apply batch
+    /// changed.
+    pub txn_locks: Arc<TxnLocks>,
+    /// The recent changes from which watches are served.
+    pub change_log: ChangeLog,
+    /// The client sessions, which deduplicate retried commands.
+    pub sessions: Sessions,
+    /// Key ranges that are known to be empty, which deleteRange need not scan.
+    pub empty_ranges: EmptyRanges,
+    /// The index, term, time and revision of the last executed record, which may belong to an
+    /// earlier apply batch.
+    pub applied: AppliedPosition,
+    /// The shard split that the last record requested. If set, the apply batch must be written
+    /// before another record is executed.
+    pub split: Option<Split>,
+    /// The size of the results that client sessions store in order to answer retries.
+    session_result_bytes: usize,
+}
+
+/// The state at the start of a `Store::execute` call.
+pub(in crate::store) struct Savepoint {
+    data: overlay::Savepoint,
+    timers: overlay::Savepoint,
+    users: overlay::Savepoint,
+    txn_locks: Arc<TxnLocks>,
+    change_log: ChangeLogHead,
+    applied: AppliedPosition,
+    session_result_bytes: usize,
 }
 
 impl ApplyState {
@@ -36,7 +80,14 @@ impl ApplyState {
         applied: AppliedPosition,
         change_log: ChangeLog,
     ) -> ApplyState {
-        ApplyState::with_sessions(descriptor, applied, change_log, SessionTable::default())
+        ApplyState {
+            txn_locks: descriptor.txn_locks.clone(),
+            descriptor,
+            closed_index: applied.index,
+            applied,
+            change_log,
+            ..ApplyState::default()
+        }
     }
 
     /// Loads the state of a group from RocksDB, and creates its index of when keys expire.
@@ -46,37 +97,168 @@ impl ApplyState {
         applied: AppliedPosition,
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
         let key_prefix_id = descriptor.group_keyspace.id();
-        let sessions = SessionTable::load(database, key_prefix_id)?;
+        let sessions = Sessions::load(database, key_prefix_id)?;
         let change_log = ChangeLog::load(database, key_prefix_id)?;
         // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
         let [.., (timers_start, timers_end)] = descriptor.row_ranges();
         let has_timers = database.has_rows(&timers_start, &timers_end)?;
-        let expiry_index = ExpiryIndex::new(has_timers);
+        let state = ApplyState::new(descriptor, applied, change_log);
         Ok((
-            ApplyState::with_sessions(descriptor, applied, change_log, sessions),
-            expiry_index,
+            ApplyState { sessions, ..state },
+            ExpiryIndex::new(has_timers),
         ))
     }
 
-    fn with_sessions(
-        descriptor: Arc<RangeDescriptor>,
-        applied: AppliedPosition,
-        change_log: ChangeLog,
-        sessions: SessionTable,
-    ) -> ApplyState {
-        let txn_locks = descriptor.txn_locks.clone();
-        ApplyState {
-            apply_batch: ApplyBatch::new(applied, &sessions, change_log, txn_locks),
-            descriptor,
-            closed_index: applied.index,
-            sessions,
+    /// Returns the approximate memory use.
+    pub fn memory_bytes(&self) -> usize {
+        self.overlay.memory_bytes()
+            + self.timers.memory_bytes()
+            + self.users.memory_bytes()
+            + self.change_log.pending_bytes()
+            + self.session_result_bytes
+    }
+
+    /// Saves the results of a client's batch of commands in its session, to answer a retry.
+    /// `Sessions::admit` must have accepted the batch.
+    pub fn record_session_results(
+        &mut self,
+        client_batch: &BatchView<'_>,
+        first_revision: u64,
+        result_builder: &ResultBuilder,
+    ) {
+        self.sessions
+            .record_applied(client_batch, first_revision, result_builder);
+        // The results of plain puts and deletes are implied by `first_revision`, and not stored.
+        if !client_batch.has_implied_results {
+            let returned_value_bytes = result_builder.data().len();
+            self.session_result_bytes += result_builder.results().len() + returned_value_bytes;
         }
+    }
+
+    /// Starts a `Store::execute` call, which executes several records and is undone if it fails.
+    /// Returns the savepoint for `undo`.
+    pub fn begin(&mut self) -> Savepoint {
+        self.sessions.begin();
+        self.empty_ranges.begin();
+        Savepoint {
+            data: self.overlay.savepoint(),
+            timers: self.timers.savepoint(),
+            users: self.users.savepoint(),
+            txn_locks: self.txn_locks.clone(),
+            change_log: self.change_log.head(),
+            applied: self.applied,
+            session_result_bytes: self.session_result_bytes,
+        }
+    }
+
+    /// Reverts all changes since `begin`.
+    pub fn undo(&mut self, savepoint: Savepoint) {
+        self.sessions.undo();
+        self.empty_ranges.undo();
+        self.overlay.undo(savepoint.data);
+        self.timers.undo(savepoint.timers);
+        self.users.undo(savepoint.users);
+        self.txn_locks = savepoint.txn_locks;
+        self.change_log.undo(savepoint.change_log);
+        self.applied = savepoint.applied;
+        self.split = None; // `Store::execute` never starts while a split is pending
+        self.session_result_bytes = savepoint.session_result_bytes;
+    }
+
+    /// Closes the open apply batch, and adds the group's own rows to `batch`. Swaps the writes to
+    /// client keys into the empty `overlay`, for `ClosedBatch::add_rows`.
+    pub fn close(
+        &mut self,
+        group: u32,
+        published: &PublishedGroups,
+        overlay: &mut Overlay,
+        batch: &mut WriteBatchBuilder,
+    ) -> ClosedBatch {
+        let old_descriptor = self.descriptor.clone();
+        // `txn_locks` is copy-on-write, so a different pointer means that the locks have changed.
+        if !Arc::ptr_eq(&self.txn_locks, &old_descriptor.txn_locks) {
+            self.descriptor =
+                RangeDescriptor::clone(&old_descriptor).with_txn_locks(self.txn_locks.clone());
+        }
+        // After a split, this group continues with the narrower descriptor of the parent.
+        let split_off = self.split.take().map(|split| {
+            let mut published = published.lock();
+            let is_known = published.has_or_had_replica(split.group);
+            let (keyspaces, parent) = (&mut published.keyspaces, &self.descriptor);
+            let (descriptor, split_off) =
+                plan_split(keyspaces, is_known, group, parent, self.applied, split);
+            (self.txn_locks, self.descriptor) = (descriptor.txn_locks.clone(), descriptor);
+            split_off
+        });
+        put_group_state(batch, group, &self.descriptor, self.applied);
+        let keyspace = old_descriptor.group_keyspace.id();
+        self.sessions.close(keyspace, batch);
+        batch.add_overlay(&group_prefix(keyspace), &std::mem::take(&mut self.users));
+        self.change_log.add_to_write_batch(keyspace, batch);
+        // A range stops being empty where this apply batch has put a key, so cut it off there.
+        self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
+        std::mem::swap(&mut self.overlay, overlay);
+        self.session_result_bytes = 0;
+        self.closed_index = self.applied.index;
+        ClosedBatch {
+            group,
+            applied: self.applied,
+            old_descriptor,
+            descriptor: self.descriptor.clone(),
+            split_off,
+            child_change_log: self.change_log.for_split_child(),
+            timers: std::mem::take(&mut self.timers),
+        }
+    }
+}
+
+/// The part of a closed apply batch that is needed to publish it after the write.
+pub(in crate::store) struct ClosedBatch {
+    pub group: u32,
+    pub applied: AppliedPosition,
+    old_descriptor: Arc<RangeDescriptor>,
+    pub descriptor: Arc<RangeDescriptor>,
+    /// Set if the apply batch ends with a shard split. The keys that leave this group normally form
+    /// a new group, the *child*. If this node already has or had a replica of the child, these keys
+    /// are out of date, and are deleted instead.
+    pub split_off: Option<SplitOff>,
+    /// The initial change log (the stream that serves watches) of the group that the split creates,
+    /// if any.
+    pub child_change_log: ChangeLog,
+    /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
+    /// added to the group's in-memory `ExpiryIndex`.
+    pub timers: Overlay,
+}
+
+impl ClosedBatch {
+    /// Adds the rows that need no lock on the `ApplyState`. `overlay` has the client keys.
+    pub fn add_rows(&mut self, overlay: &Overlay, batch: &mut WriteBatchBuilder) {
+        if let Some(SplitOff::NewGroup(descriptor, child)) = &self.split_off {
+            put_split_child(batch, descriptor, child);
+            self.child_change_log
+                .add_to_write_batch(descriptor.group_keyspace.id(), batch);
+        }
+        // Stores the transaction locks that were added or changed, and deletes those that were
+        // released.
+        self.descriptor.txn_locks.write_diff(
+            &self.old_descriptor.txn_locks,
+            self.old_descriptor.group_keyspace.id(),
+            batch,
+        );
+        let prefix = data_prefix(self.old_descriptor.data_keyspace.id());
+        batch.add_overlay(&prefix, overlay);
+        let prefix = timer_prefix(self.old_descriptor.data_keyspace.id());
+        batch.add_overlay(&prefix, &self.timers);
+    }
+
+    pub fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
+        (self.group, self.descriptor.clone(), self.applied)
     }
 }
 
 /// The apply state of all groups on this node, by group id.
 #[derive(Default)]
-pub(in crate::store) struct ApplyStates {
+pub struct ApplyStates {
     /// This lock is held only briefly. While holding it, acquire no other lock except
     /// `Store::published`, which guards the state that readers see.
     groups: Mutex<FxHashMap<u32, Arc<SharedGroupState>>>,
@@ -98,37 +280,48 @@ pub(in crate::store) struct SharedGroupState {
 }
 
 impl SharedGroupState {
+    fn new(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<Self> {
+        Arc::new(Self {
+            open_bytes: AtomicUsize::new(0),
+            state: Mutex::new(state),
+            expiry_index: Mutex::new(expiry_index),
+            expiry_search_lock: Mutex::default(),
+        })
+    }
+
     pub fn lock(&self) -> MutexGuard<'_, ApplyState> {
         self.state.lock()
     }
 }
 
 impl ApplyStates {
-    pub fn find(&self, group: u32) -> Option<Arc<SharedGroupState>> {
+    pub(in crate::store) fn find(&self, group: u32) -> Option<Arc<SharedGroupState>> {
         self.groups.lock().get(&group).cloned()
     }
 
-    pub fn find_or_create(
+    pub(in crate::store) fn find_or_create(
         &self,
         group: u32,
         create: impl FnOnce() -> ApplyState,
     ) -> Arc<SharedGroupState> {
         let mut groups = self.groups.lock();
         let shared = groups.entry(group).or_insert_with(|| {
-            new_shared_state(create(), ExpiryIndex::new(/* has_timers */ false))
+            SharedGroupState::new(create(), ExpiryIndex::new(/* has_timers */ false))
         });
         shared.clone()
     }
 
-    pub fn insert(&self, group: u32, (state, expiry_index): (ApplyState, ExpiryIndex)) {
-        let replaced = self
-            .groups
-            .lock()
-            .insert(group, new_shared_state(state, expiry_index));
+    pub(in crate::store) fn insert(
+        &self,
+        group: u32,
+        (state, expiry_index): (ApplyState, ExpiryIndex),
+    ) {
+        let shared = SharedGroupState::new(state, expiry_index);
+        let replaced = self.groups.lock().insert(group, shared);
         self.subtract_open_bytes(replaced);
     }
 
-    pub fn remove(&self, group: u32) {
+    pub(in crate::store) fn remove(&self, group: u32) {
         let removed = self.groups.lock().remove(&group);
         self.subtract_open_bytes(removed);
     }
@@ -140,7 +333,7 @@ impl ApplyStates {
     }
 
     /// Records the current size of a group's open apply batch.
-    pub fn set_open_bytes(&self, shared: &SharedGroupState, bytes: usize) {
+    pub(in crate::store) fn set_open_bytes(&self, shared: &SharedGroupState, bytes: usize) {
         let old_bytes = shared.open_bytes.swap(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
@@ -169,20 +362,37 @@ impl ApplyStates {
 
     /// Returns the number of sessions in all groups. Does not wait for a group that is locked, and
     /// returns `None` instead.
-    pub fn session_count(&self) -> Option<usize> {
+    pub(in crate::store) fn session_count(&self) -> Option<usize> {
         let all_shared: Vec<_> = self.groups.lock().values().cloned().collect();
         let counts = all_shared.iter().map(|shared| shared.state.try_lock());
         counts
-            .map(|state| state.map(|state| state.apply_batch.session_count()))
+            .map(|state| state.map(|state| state.sessions.live_count()))
             .sum()
     }
-}
 
-fn new_shared_state(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<SharedGroupState> {
-    Arc::new(SharedGroupState {
-        open_bytes: AtomicUsize::new(0),
-        state: Mutex::new(state),
-        expiry_index: Mutex::new(expiry_index),
-        expiry_search_lock: Mutex::default(),
-    })
+    /// Returns true if the last executed record splits the shard. It must be written before
+    /// execution continues.
+    pub fn has_pending_split(&self, group: u32) -> bool {
+        let group_entry = self.find(group);
+        group_entry.is_some_and(|entry| entry.lock().split.is_some())
+    }
+
+    /// Called once `closed` is in RocksDB. Indexes its timers, and creates its split child's state.
+    pub(in crate::store) fn on_batch_written(&self, closed: &mut ClosedBatch) {
+        let has_timers = self.find(closed.group).is_some_and(|shared| {
+            let mut index = shared.expiry_index.lock();
+            let has_timers = index.on_apply_batch_written(&closed.timers) != NEVER;
+            // After a split, the parent's expiry index must drop the timers past its new end.
+            if has_timers && closed.split_off.is_some() {
+                index.on_split(&closed.descriptor.key_range.end);
+            }
+            has_timers
+        });
+        if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
+            let change_log = std::mem::take(&mut closed.child_change_log);
+            let state = ApplyState::new(descriptor.clone(), child.applied, change_log);
+            // The child may have timers only if the parent had some.
+            self.insert(child.group, (state, ExpiryIndex::new(has_timers)));
+        }
+    }
 }

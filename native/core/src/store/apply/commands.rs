@@ -22,7 +22,7 @@ use crate::store::expiry::ttl::{expire, touch};
 use crate::store::txn::cross_shard::{KeyOwnership, route_writes};
 use crate::store::txn::lock_table::TxnLocks;
 use crate::store::txn::{coordinator, participant};
-use crate::store::watch::change_capture::ChangeCapture;
+use crate::store::watch::change_log::ChangeCapture;
 
 /// Passes each command of one client batch the parts of the apply batch that it uses.
 pub(super) struct CommandDispatcher<'a> {
@@ -98,19 +98,15 @@ impl CommandDispatcher<'_> {
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
             // Conditions and operations that take effect atomically, as in an etcd transaction.
             kind::TRANSACT => self.transact(command, sub_commands, revision)?,
-            kind::REDIS => RedisExecutor {
-                data,
-                ranges: &self.ranges,
-                ownership: KeyOwnership {
+            kind::REDIS => {
+                let ownership = KeyOwnership {
                     txn_locks: self.txn_locks,
                     term: self.term,
                     first_imported_write,
-                },
-                changes,
-                results: self.results,
-                unix_time: self.unix_time,
+                };
+                let redis = RedisExecutor::new(data, &self.ranges, ownership, command, revision);
+                redis.execute(sub_commands, self.unix_time, changes, self.results)?
             }
-            .execute(command, sub_commands, revision)?,
             kind::DELETE_RANGE => {
                 let outcome = self.ranges.delete_range(data, command, revision)?;
                 self.results.push_outcome(outcome);

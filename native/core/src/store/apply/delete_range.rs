@@ -16,7 +16,7 @@ use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::cost::CostBudget;
 use super::empty_ranges::EmptyRanges;
-use super::overlay::{Lookup, Overlay};
+use super::overlay::Overlay;
 use super::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use super::staged_data::StagedData;
 use crate::command::{Command, flag};
@@ -167,7 +167,7 @@ impl RangeScanner<'_> {
 /// Merges the keys of the overlay with those in RocksDB.
 struct KeyMerger<'m, 'o> {
     /// Finds a key's last write in the overlay.
-    lookup: Lookup<'o>,
+    lookup: &'o Overlay,
     stored: StoredKeyIterator<'m>,
     /// How an earlier key of the scan compares with a later one: `Less` for an ascending scan, and
     /// `Greater` for a descending one.
@@ -205,7 +205,7 @@ impl<'o> KeyMerger<'_, 'o> {
             let found = if advance_overlay {
                 let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
-                let (position, is_live) = self.lookup.last_write(key, self.clock);
+                let (position, is_live) = self.lookup.last_write_of(key, self.clock);
                 // Charge for skipping a deleted key only if this record deleted it. All replicas
                 // must charge the same, and on some of them older deletions have already left the
                 // overlay.

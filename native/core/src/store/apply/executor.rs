@@ -3,30 +3,27 @@
 //! *session* numbers its batches, so that a retried batch is executed only once.
 //!
 //! Execution changes nothing in RocksDB: its effects are collected in memory, in the group's *open
-//! apply batch*, which is later *closed* and written (see `writer.rs`). The commands themselves are
+//! apply batch*, which is later *closed* and written (see `store.rs`). The commands themselves are
 //! dispatched by `commands.rs`.
 
 use std::ops::Range;
 
-use super::apply_batch::ApplyBatch;
 use super::apply_state::ApplyState;
 use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
 use super::results::ResultBuilder;
-use super::sessions::{ResultLocation, SessionTable};
+use super::sessions::{Admission, AppliedBatch, ResultLocation, decode_stored_results};
 use super::staged_data::{StagedData, StoredRows};
-use super::staged_sessions::{Admission, decode_stored_results};
 use crate::command::{BatchView, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
 use crate::store::db::keys::{group_prefix, session_result_key};
 use crate::store::encode::{ResultBatchHeader, write_result_batch};
 use crate::store::expiry::clock::{ExpiryClock, time_at};
-use crate::store::shard::descriptor::RangeDescriptor;
 use crate::store::shard::split::execute_split;
-use crate::store::watch::change_capture::ChangeCapture;
-use crate::store::{AppliedPosition, StoreError, StoreLimits};
+use crate::store::watch::change_log::ChangeCapture;
+use crate::store::{AppliedPosition, RealTime, StoreError, StoreLimits};
 
 /// The sizes of the headers that precede the results of a record and of a client batch. See
 /// `execute_record` for their layout.
@@ -77,7 +74,7 @@ struct CurrentRecord {
     term: u64,
     clock: ExpiryClock,
     unix_time: u64,
-    /// The position of the record's first write in `ApplyBatch::overlay`.
+    /// The position of the record's first write in `ApplyState::overlay`.
     first_write: usize,
     change_log_bytes: usize,
 }
@@ -85,9 +82,7 @@ struct CurrentRecord {
 /// The state of one call of `Store::execute`.
 pub(in crate::store) struct Executor<'a> {
     group: u32,
-    descriptor: &'a RangeDescriptor,
-    sessions: &'a SessionTable,
-    apply_batch: &'a mut ApplyBatch,
+    state: &'a mut ApplyState,
     stored: StoredRows<'a>,
     mode: ApplyMode,
     limits: &'a StoreLimits,
@@ -109,9 +104,7 @@ impl<'a> Executor<'a> {
     ) -> Executor<'a> {
         Executor {
             group,
-            descriptor: &state.descriptor,
-            sessions: &state.sessions,
-            apply_batch: &mut state.apply_batch,
+            state,
             stored,
             mode,
             limits,
@@ -130,7 +123,7 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<usize, StoreError> {
         let start = out.len();
-        let savepoint = self.apply_batch.begin();
+        let savepoint = self.state.begin();
         let result = catch_panic(|| {
             while !self.is_full(out.len() - start) {
                 let Some(record) = records.next() else { break };
@@ -138,13 +131,13 @@ impl<'a> Executor<'a> {
             }
             Ok(self.budget.call_cost())
         });
-        let index = self.apply_batch.applied.index + 1;
+        let index = self.state.applied.index + 1;
         let result = result.unwrap_or_else(|panic| {
             let reason = format!("internal error (a bug in eraft): {panic}");
             Err(StoreError::invalid_entry(index, reason))
         });
         if result.is_err() {
-            self.apply_batch.undo(savepoint);
+            self.state.undo(savepoint);
             out.truncate(start);
         }
         result
@@ -154,9 +147,9 @@ impl<'a> Executor<'a> {
     /// it is large, because this call has done too much work, or because it contains a shard split.
     /// `result_bytes` is the size of the results that this call has encoded so far.
     fn is_full(&self, result_bytes: usize) -> bool {
-        self.apply_batch.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
+        self.state.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
-            || self.apply_batch.split.is_some()
+            || self.state.split.is_some()
     }
 
     /// Executes one record. If `mode.wants_results` is set, appends the results to `out`, starting
@@ -173,21 +166,7 @@ impl<'a> Executor<'a> {
     ) -> Result<(), StoreError> {
         let header = record.header();
         self.check_log_position(&header)?;
-        let previous = &self.apply_batch.applied;
-        let (time, real_time) = time_at(previous.time, previous.real_time, &record);
-        self.record = CurrentRecord {
-            term: header.term,
-            clock: ExpiryClock {
-                log_time: time,
-                downtime: real_time.downtime,
-            },
-            unix_time: real_time.unix_time,
-            first_write: self.apply_batch.overlay.writes().len(),
-            change_log_bytes: 0,
-        };
-        self.apply_batch.change_log.discard_old(time);
-        self.budget.begin_record();
-        self.result_builder.begin_record();
+        let (time, real_time) = self.begin_record(&record);
         let start = out.len();
         if self.mode.wants_results {
             // The last 8 bytes of the header, `batches` and `remaining bytes`, are filled in below.
@@ -195,8 +174,8 @@ impl<'a> Executor<'a> {
             out.extend_from_slice(&header.term.to_le_bytes());
             out.extend_from_slice(&[0; 8]);
         }
-        let mut cluster_id = self.apply_batch.applied.cluster_id;
-        let next_revision = self.apply_batch.applied.revision + 1;
+        let mut cluster_id = self.state.applied.cluster_id;
+        let next_revision = self.state.applied.revision + 1;
         // Only a malformed record has a `first_revision` that goes backwards or jumps too far.
         // Every replica corrects it in the same way, rather than failing.
         let first_revision = match header.first_revision.checked_sub(next_revision) {
@@ -212,9 +191,8 @@ impl<'a> Executor<'a> {
             }
             KIND_NOOP | KIND_CONF => 0,
             KIND_SPLIT => {
-                let (log, range) = (&mut self.apply_batch.change_log, &self.descriptor.key_range);
-                self.apply_batch.split =
-                    execute_split(log, time, self.group, range, record.payload());
+                let (log, range) = (&mut self.state.change_log, &self.state.descriptor.key_range);
+                self.state.split = execute_split(log, time, self.group, range, record.payload());
                 0
             }
             KIND_COMMANDS => {
@@ -233,7 +211,7 @@ impl<'a> Executor<'a> {
             out[start + 16..start + 20].copy_from_slice(&batch_count.to_le_bytes());
             out[start + 20..start + 24].copy_from_slice(&remaining_bytes.to_le_bytes());
         }
-        self.apply_batch.applied = AppliedPosition {
+        self.state.applied = AppliedPosition {
             index: header.index,
             term: header.term,
             time,
@@ -244,9 +222,29 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    /// Advances the clocks to `record`, and resets the limits that apply per record.
+    fn begin_record(&mut self, record: &RecordView<'_>) -> (u64, RealTime) {
+        let previous = &self.state.applied;
+        let (time, real_time) = time_at(previous.time, previous.real_time, record);
+        self.record = CurrentRecord {
+            term: record.header().term,
+            clock: ExpiryClock {
+                log_time: time,
+                downtime: real_time.downtime,
+            },
+            unix_time: real_time.unix_time,
+            first_write: self.state.overlay.writes().len(),
+            change_log_bytes: 0,
+        };
+        self.state.change_log.discard_old(time);
+        self.budget.begin_record();
+        self.result_builder.begin_record();
+        (time, real_time)
+    }
+
     /// Checks that the record belongs to this group and directly follows the last executed one.
     fn check_log_position(&self, header: &Header) -> Result<(), StoreError> {
-        let previous = &self.apply_batch.applied;
+        let previous = &self.state.applied;
         if header.group != self.group
             || header.index != previous.index + 1
             || header.term < previous.term
@@ -316,15 +314,12 @@ impl<'a> Executor<'a> {
         revision: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let (descriptor, txn_locks, term) = (
-            self.descriptor,
-            &self.apply_batch.txn_locks,
-            self.record.term,
-        );
+        let descriptor = &self.state.descriptor;
+        let txn_locks = &self.state.txn_locks;
         // `None` unless the batch has a key that is in another shard or is locked by a transaction.
         let rejection_status = || match descriptor.accepts_batch(batch) {
             true => txn_locks
-                .blocks_batch(batch, &descriptor.key_range, term)
+                .blocks_batch(batch, &descriptor.key_range, self.record.term)
                 .then_some(STATUS_BLOCKED),
             false => Some(STATUS_WRONG_SHARD),
         };
@@ -337,9 +332,9 @@ impl<'a> Executor<'a> {
             // must present the same `secret`.
             if batch.register {
                 let sessions_max = self.limits.sessions_max;
-                let session_table = self.sessions;
-                let staged_sessions = &mut self.apply_batch.staged_sessions;
-                staged_sessions.register(session_table, sessions_max, revision, batch.secret);
+                self.state
+                    .sessions
+                    .register(sessions_max, revision, batch.secret);
             } else {
                 let wants_results = self.mode.wants_results;
                 self.dispatcher().execute(batch, revision, wants_results)?;
@@ -348,12 +343,8 @@ impl<'a> Executor<'a> {
             return Ok(());
         }
         // Check the batch against its session: is it the next one, a retry, or out of order?
-        let (admission, last_sequence) = self.apply_batch.staged_sessions.admit(
-            self.sessions,
-            batch,
-            revision,
-            rejection_status,
-        );
+        let (admission, last_sequence) =
+            self.state.sessions.admit(batch, revision, rejection_status);
         match admission {
             Admission::UnknownSession => {
                 self.reject(out, batch, STATUS_UNKNOWN_SESSION, NO_SEQUENCE)
@@ -369,24 +360,13 @@ impl<'a> Executor<'a> {
                 // Every replica needs the results, because the session stores them for retries.
                 self.dispatcher()
                     .execute(batch, revision, /* wants_results */ true)?;
-                self.apply_batch
+                self.state
                     .record_session_results(batch, revision, &self.result_builder);
                 self.reply(out, batch, revision, last_sequence);
             }
             // A retry of an applied batch. Repeat the stored results.
             Admission::Duplicate(original) if self.mode.wants_results => {
-                let has_results = original.location != ResultLocation::Discarded;
-                let header = ResultBatchHeader {
-                    status: if has_results {
-                        STATUS_APPLIED
-                    } else {
-                        STATUS_RESULTS_DISCARDED
-                    },
-                    first_revision: original.first_revision,
-                    count: original.count,
-                    last_sequence,
-                };
-                self.reply_to_duplicate(batch, header, original.location, out)?;
+                self.reply_to_duplicate(batch, original, last_sequence, out)?;
             }
             Admission::Duplicate(_) => {}
         }
@@ -395,37 +375,38 @@ impl<'a> Executor<'a> {
 
     /// Divides the apply batch among the components that execute commands.
     fn dispatcher(&mut self) -> CommandDispatcher<'_> {
-        let (batch, key_range) = (&mut *self.apply_batch, &self.descriptor.key_range);
+        let state = &mut *self.state;
+        let key_range = &state.descriptor.key_range;
         CommandDispatcher {
             data: StagedData {
-                overlay: &mut batch.overlay,
-                timers: &mut batch.timers,
+                overlay: &mut state.overlay,
+                timers: &mut state.timers,
                 stored: self.stored,
                 budget: &mut self.budget,
                 key_range,
-                keyspace: self.descriptor.data_keyspace.id(),
+                keyspace: state.descriptor.data_keyspace.id(),
                 clock: self.record.clock,
                 first_write_of_record: self.record.first_write,
                 key_buffer: &mut self.key_buffer,
             },
             ranges: RangeScanner {
-                empty_ranges: &mut batch.empty_ranges,
+                empty_ranges: &mut state.empty_ranges,
                 limits: self.limits,
             },
             changes: ChangeCapture {
-                change_log: &mut batch.change_log,
+                change_log: &mut state.change_log,
                 record_bytes: &mut self.record.change_log_bytes,
                 log_time: self.record.clock.log_time,
                 no_slowdown: self.mode.no_slowdown,
-                cluster_id: batch.applied.cluster_id,
+                cluster_id: state.applied.cluster_id,
                 group: self.group,
                 key_range,
             },
-            txn_locks: &mut batch.txn_locks,
-            users: &mut batch.users,
+            txn_locks: &mut state.txn_locks,
+            users: &mut state.users,
             results: &mut self.result_builder,
             group: self.group,
-            group_keyspace: self.descriptor.group_keyspace.id(),
+            group_keyspace: state.descriptor.group_keyspace.id(),
             term: self.record.term,
             unix_time: self.record.unix_time,
         }
@@ -436,7 +417,7 @@ impl<'a> Executor<'a> {
             // Mark the commands that are blocked by a lock, so that the client can resend the
             // others at once.
             let blocked_commands = (status == STATUS_BLOCKED)
-                .then(|| self.apply_batch.txn_locks.blocked_command_results(batch));
+                .then(|| self.state.txn_locks.blocked_command_results(batch));
             write_result_batch(
                 out,
                 ResultBatchHeader {
@@ -480,27 +461,35 @@ impl<'a> Executor<'a> {
     }
 
     /// Replies to a retried batch with the results of the original. `Stored` results are in the
-    /// session, either in memory or in RocksDB. Otherwise only `header` is sent: the client can
+    /// session, either in memory or in RocksDB. Otherwise only a header is sent: the client can
     /// derive the results from it, or they were discarded.
     fn reply_to_duplicate(
         &self,
         batch: &BatchView<'_>,
-        header: ResultBatchHeader,
-        location: ResultLocation,
+        original: AppliedBatch,
+        last_sequence: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        if location != ResultLocation::Stored {
+        let header = ResultBatchHeader {
+            status: match original.location {
+                ResultLocation::Discarded => STATUS_RESULTS_DISCARDED,
+                _ => STATUS_APPLIED,
+            },
+            first_revision: original.first_revision,
+            count: original.count,
+            last_sequence,
+        };
+        if original.location != ResultLocation::Stored {
             write_result_batch(out, header, /* results */ &[], /* data */ &[]);
             return Ok(());
         }
-        // The results of a recent batch are still in `apply_batch`, the changes that are collected
-        // in memory for the next RocksDB write.
-        if let Some(stored) = self.apply_batch.staged_sessions.staged_results(batch) {
+        // The results of a recent batch are still in the open apply batch.
+        if let Some(stored) = self.state.sessions.staged_results(batch) {
             let (results, data) = decode_stored_results(stored)?;
             write_result_batch(out, header, results, data);
             return Ok(());
         }
-        let prefix = group_prefix(self.descriptor.group_keyspace.id());
+        let prefix = group_prefix(self.state.descriptor.group_keyspace.id());
         let key = session_result_key(batch.session, batch.sequence);
         let stored = self.stored.get(&[&prefix[..], &key].concat())?;
         let stored = stored.ok_or_else(|| {

@@ -24,8 +24,7 @@ use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::expiry::clock::lock_expiry;
-use crate::store::watch::change_capture::ChangeCapture;
-use crate::store::watch::change_log::change;
+use crate::store::watch::change_log::{ChangeCapture, change};
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;

@@ -1,8 +1,7 @@
 //! Applies committed log entries in two steps: `executor` runs their commands in memory, and
-//! `writer` writes the effects to RocksDB. Includes the commands, and the client sessions that
+//! `Store` writes the effects to RocksDB. Includes the commands, and the client sessions that
 //! deduplicate retries. Start reading at `executor.rs`.
 
-pub(super) mod apply_batch;
 pub(super) mod apply_state;
 pub(super) mod commands;
 pub(super) mod cost;
@@ -16,6 +15,4 @@ pub(super) mod redis;
 pub(super) mod results;
 pub(super) mod sessions;
 pub(super) mod staged_data;
-pub(super) mod staged_sessions;
 pub(super) mod users;
-pub(super) mod writer;

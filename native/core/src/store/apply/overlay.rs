@@ -271,12 +271,11 @@ impl Overlay {
         None
     }
 
-    /// Returns the written keys within `bounds` in order, and a handle for looking up their last
-    /// writes.
+    /// Returns the written keys within `bounds` in order, and the overlay for `last_write_of`.
     pub fn keys_within(
         &mut self,
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
-    ) -> (impl DoubleEndedIterator<Item = &[u8]>, Lookup<'_>) {
+    ) -> (impl DoubleEndedIterator<Item = &[u8]>, &Overlay) {
         if self.may_have_unsorted_key(bounds) {
             self.index_all();
             for position in self.sorted_count..self.writes.len() {
@@ -287,7 +286,7 @@ impl Overlay {
         }
         let this: &Overlay = self;
         let sorted_keys = this.sorted_keys.range::<[u8], _>(bounds);
-        (sorted_keys.map(|key| &key[..]), Lookup(this))
+        (sorted_keys.map(|key| &key[..]), this)
     }
 
     /// Returns false if no write from `sorted_count` on has a key in the given range.
@@ -369,31 +368,21 @@ impl Overlay {
         (self.unsorted_bounds, self.bounded_count) = (None, 0);
         (self.indexed_count, self.sorted_count, self.buffer_bytes) = (0, 0, 0);
     }
+
+    /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
+    /// deleted nor expired by `clock`. `key` must come from `keys_within`, which indexes it.
+    pub fn last_write_of(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
+        let position = self.find_indexed(key).expect("the key is indexed");
+        let stored = self.stored_value(&self.writes[position]);
+        let is_live = stored.is_some_and(|stored| !clock.has_passed(stored.expires_at));
+        (position, is_live)
+    }
 }
 
 /// The hash must be keyed. A lookup walks all writes with the same hash, and that walk is not
 /// charged to any cost budget.
 fn hash(key: &[u8]) -> u64 {
     PROCESS_HASHER.hash(key)
-}
-
-/// Read-only access to the keys that `Overlay::keys_within` returned. All their writes are indexed.
-pub(in crate::store) struct Lookup<'o>(&'o Overlay);
-
-impl Lookup<'_> {
-    /// Returns `(position, is_live)` for the last write of `key`. The key is live if it is neither
-    /// deleted nor expired by `clock`. Panics if `key` has no write.
-    pub fn last_write(&self, key: &[u8], clock: ExpiryClock) -> (usize, bool) {
-        let position = self
-            .0
-            .find_indexed(key)
-            .expect("the key came from this overlay");
-        let stored = self.0.stored_value(&self.0.writes[position]);
-        (
-            position,
-            stored.is_some_and(|stored| !clock.has_passed(stored.expires_at)),
-        )
-    }
 }
 
 #[cfg(test)]

@@ -20,8 +20,7 @@ use crate::command::{Command, Commands, flag, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::txn::cross_shard::KeyOwnership;
-use crate::store::watch::change_capture::ChangeCapture;
-use crate::store::watch::change_log::change;
+use crate::store::watch::change_log::{ChangeCapture, change};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
     "ERR in a script or MULTI, FLUSHDB, FLUSHALL, KEYS, SCAN and DBSIZE have a limit of 100,000 keys; nothing was changed. Run the command on its own",
@@ -43,7 +42,7 @@ const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
-/// Aborts a request whose `ExecutorKeyAccess` has the reason, in `inaccessible_key` or
+/// Aborts a request whose `RedisExecutor` has the reason, in `inaccessible_key` or
 /// `store_error`.
 const ABORT_WITH_STORED_REASON: RedisError = RedisError::Abort("");
 
@@ -74,76 +73,87 @@ enum RedisStatus {
     KeyInaccessible,
 }
 
+/// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
 pub(super) struct RedisExecutor<'b, 'a> {
-    pub data: &'b mut StagedData<'a>,
-    pub ranges: &'b RangeScanner<'a>,
-    pub ownership: KeyOwnership<'b>,
-    pub changes: &'b mut ChangeCapture<'a>,
-    pub results: &'b mut ResultBuilder,
-    /// An upper bound of the Unix time at the current record, or zero if none is known.
-    pub unix_time: u64,
+    data: &'b mut StagedData<'a>,
+    ranges: &'b RangeScanner<'a>,
+    ownership: KeyOwnership<'b>,
+    readable: AclScope<'b>,
+    writable: AclScope<'b>,
+    revision: u64,
+    messages: Vec<Vec<u8>>,
+    command: &'b Command<'b>,
+    inaccessible_key: Option<Vec<u8>>,
+    /// An error of this replica, such as a RocksDB error. It must not become the command's result,
+    /// or replicas would diverge (safety rule 6 in docs/design-safety.md). The log entry is
+    /// executed again, or the group stops applying its log.
+    store_error: Option<StoreError>,
 }
 
-impl RedisExecutor<'_, '_> {
-    /// Executes a Redis request, and consumes its sub-commands from `sub_commands`. They name the
-    /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
-    /// `command.key` is any one key of the request, and is used for routing.
-    pub fn execute(
-        &mut self,
-        command: &Command<'_>,
-        sub_commands: &mut Commands<'_>,
+impl<'b, 'a> RedisExecutor<'b, 'a> {
+    pub fn new(
+        data: &'b mut StagedData<'a>,
+        ranges: &'b RangeScanner<'a>,
+        ownership: KeyOwnership<'b>,
+        command: &'b Command<'b>,
         revision: u64,
-    ) -> Result<(), StoreError> {
-        let sub_commands = sub_commands.take(command.sub_command_count.into());
-        let watched: Vec<_> = sub_commands
-            .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
-            .collect();
-        self.data.budget.begin_redis_request();
-        if let Some(rejection) = self.data.budget.rejection() {
-            self.results.push_outcome(rejection);
-            return Ok(());
-        }
-        let savepoint = self.data.savepoint();
+    ) -> Self {
         // `command.value` is an encoded list: the readable and the writable ACL scope, if any, and
         // then the Redis commands.
         let mut list = list_items(command.value);
         let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
-        // For this kind of command, `number` is the Unix time at which a node received the request.
-        // It is zero if that node could not check its clock against any other.
-        let received_at_ms = match command.number {
-            0 => self.unix_time as i64,
-            received_at_ms => received_at_ms,
-        };
-        let mut key_access = ExecutorKeyAccess {
-            data: self.data,
-            ranges: self.ranges,
-            ownership: self.ownership,
+        Self {
+            data,
+            ranges,
+            ownership,
             readable: next_acl_scope(),
             writable: next_acl_scope(),
             revision,
             messages: Vec::new(),
-            message_cost: MESSAGE_COST + command.key.len(),
+            command,
             inaccessible_key: None,
             store_error: None,
+        }
+    }
+
+    /// Executes a Redis request, and consumes its sub-commands from `sub_commands`. They name the
+    /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
+    /// `command.key` is any one key of the request, and is used for routing.
+    /// `unix_time` is an upper bound of the Unix time at the record, or zero if none is known.
+    pub fn execute(
+        mut self,
+        sub_commands: &mut Commands<'_>,
+        unix_time: u64,
+        changes: &mut ChangeCapture<'_>,
+        results: &mut ResultBuilder,
+    ) -> Result<(), StoreError> {
+        let command = self.command;
+        let sub_commands = sub_commands.take(command.sub_command_count.into());
+        let watched: Vec<_> = sub_commands
+            .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
+            .collect();
+        self.data.budget.begin_redis_request();
+        if let Some(rejection) = self.data.budget.rejection() {
+            results.push_outcome(rejection);
+            return Ok(());
+        }
+        let savepoint = self.data.savepoint();
+        let acl_scope_count = if self.readable.0.is_some() { 2 } else { 0 };
+        let list = list_items(command.value).skip(acl_scope_count);
+        // For this kind of command, `number` is the Unix time at which a node received the request.
+        // It is zero if that node could not check its clock against any other.
+        let received_at_ms = match command.number {
+            0 => unix_time as i64,
+            received_at_ms => received_at_ms,
         };
-        let result = run_commands(
-            Request {
-                keys: &mut key_access,
-                received_at_ms,
-            },
-            command,
-            list,
-            &watched,
-        );
-        let ExecutorKeyAccess {
-            messages,
-            inaccessible_key,
-            store_error,
-            ..
-        } = key_access;
-        store_error.map_or(Ok(()), Err)?;
+        let request = Request {
+            keys: &mut self,
+            received_at_ms,
+        };
+        let result = run_commands(request, command, list, &watched);
+        self.store_error.map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
         let (status, bytes) = match result {
             Ok(result) => {
@@ -156,9 +166,8 @@ impl RedisExecutor<'_, '_> {
                 } else {
                     key_range.start.as_slice().max(LOWEST_VALID_KEY)
                 };
-                for message in messages {
-                    self.changes
-                        .emit_event(change::MESSAGE, revision, key, &message);
+                for message in self.messages {
+                    changes.emit_event(change::MESSAGE, self.revision, key, &message);
                 }
                 result
             }
@@ -167,18 +176,42 @@ impl RedisExecutor<'_, '_> {
                 // A request that was limited by the earlier ones of its record may succeed later.
                 let rejection = self.data.budget.rejection();
                 if let Some(rejection) = rejection.filter(|outcome| outcome.status == RETRY_LATER) {
-                    self.results.push_outcome(rejection);
+                    results.push_outcome(rejection);
                     return Ok(());
                 }
-                inaccessible_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
-                    (RedisStatus::KeyInaccessible, key)
-                })
+                self.inaccessible_key
+                    .map_or((RedisStatus::RolledBack, reason.into()), |key| {
+                        (RedisStatus::KeyInaccessible, key)
+                    })
             }
         };
-        self.results.push_entry(Some((status as u64, &bytes)));
+        results.push_entry(Some((status as u64, &bytes)));
         // The node that received the request charges this work to its user.
-        self.results.set_last_number(cost as i64);
+        results.set_last_number(cost as i64);
         Ok(())
+    }
+
+    fn with_data<T>(
+        &mut self,
+        action: impl FnOnce(&mut StagedData<'a>) -> Result<T, StoreError>,
+    ) -> RedisResult<T> {
+        action(self.data).map_err(|error| {
+            self.store_error = Some(error);
+            ABORT_WITH_STORED_REASON
+        })
+    }
+
+    fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
+        if self.ownership.can_access(self.data, key) {
+            return Ok(());
+        }
+        self.inaccessible_key = Some(key.to_vec());
+        Err(ABORT_WITH_STORED_REASON)
+    }
+
+    /// Labels the last write with `event`, for Redis keyspace notifications.
+    fn label_last_write(&mut self, event: Event) {
+        self.data.overlay.last_write().cause = event as u8;
     }
 }
 
@@ -237,51 +270,7 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
-struct ExecutorKeyAccess<'b, 'a> {
-    data: &'b mut StagedData<'a>,
-    ranges: &'b RangeScanner<'a>,
-    ownership: KeyOwnership<'b>,
-    readable: AclScope<'b>,
-    writable: AclScope<'b>,
-    revision: u64,
-    messages: Vec<Vec<u8>>,
-    /// `MESSAGE_COST` plus the length of `command.key`, which the change log stores with each
-    /// message.
-    message_cost: usize,
-    inaccessible_key: Option<Vec<u8>>,
-    /// An error of this replica, such as a RocksDB error. It must not become the command's result,
-    /// or replicas would diverge (safety rule 6 in docs/design-safety.md). The log entry is
-    /// executed again, or the group stops applying its log.
-    store_error: Option<StoreError>,
-}
-
-impl<'a> ExecutorKeyAccess<'_, 'a> {
-    fn with_data<T>(
-        &mut self,
-        action: impl FnOnce(&mut StagedData<'a>) -> Result<T, StoreError>,
-    ) -> RedisResult<T> {
-        action(self.data).map_err(|error| {
-            self.store_error = Some(error);
-            ABORT_WITH_STORED_REASON
-        })
-    }
-
-    fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
-        if self.ownership.can_access(self.data, key) {
-            return Ok(());
-        }
-        self.inaccessible_key = Some(key.to_vec());
-        Err(ABORT_WITH_STORED_REASON)
-    }
-
-    /// Labels the last write with `event`, for Redis keyspace notifications.
-    fn label_last_write(&mut self, event: Event) {
-        self.data.overlay.last_write().cause = event as u8;
-    }
-}
-
-impl KeyAccess for ExecutorKeyAccess<'_, '_> {
+impl KeyAccess for RedisExecutor<'_, '_> {
     /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
         self.data.clock.ttl_time()
@@ -395,7 +384,8 @@ impl KeyAccess for ExecutorKeyAccess<'_, '_> {
 
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
         self.writable.check(channel)?;
-        self.charge(self.message_cost + channel.len() + message.len())?;
+        // The change log stores `command.key` with each message.
+        self.charge(MESSAGE_COST + self.command.key.len() + channel.len() + message.len())?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
         Ok(())

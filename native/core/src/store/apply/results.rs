@@ -4,6 +4,7 @@
 //! therefore called a *record*.
 
 use crate::command::limits::REPLY_BYTES_MAX;
+use crate::generated::command::eraft::command::CommandResult;
 use crate::store::encode::RESULT_BYTES;
 
 pub(in crate::store) const OK: u8 = 0;
@@ -97,15 +98,10 @@ impl ResultBuilder {
 
     pub fn push_outcome(&mut self, outcome: Outcome) {
         if self.is_enabled {
-            let (flags, count, value_length, revision) = (0, 0, 0, 0);
-            self.push(
-                outcome.status,
-                flags,
-                count,
-                value_length,
-                revision,
-                outcome.number,
-            );
+            let mut result = CommandResult::default();
+            result.set_status(outcome.status);
+            result.set_number(outcome.number);
+            self.results.extend_from_slice(&result.0);
         }
     }
 
@@ -144,13 +140,11 @@ impl ResultBuilder {
         }
     }
 
-    /// Fills in the `status`, `count` and `number` of the placeholder at `offset` (see `push` for
-    /// the layout).
+    /// Fills in the placeholder at `offset`. `failed_count` failed conditions follow it.
     pub fn finish_transaction(&mut self, offset: usize, failed_count: u16, outcome: Outcome) {
         if self.is_enabled {
-            self.results[offset] = outcome.status;
-            self.results[offset + 2..offset + 4].copy_from_slice(&failed_count.to_le_bytes());
-            self.results[offset + 16..offset + 24].copy_from_slice(&outcome.number.to_le_bytes());
+            let result = CommandResult::new(outcome.status, 0, failed_count, 0, 0, outcome.number);
+            self.results[offset..][..RESULT_BYTES].copy_from_slice(&result.0);
         }
     }
 
@@ -165,8 +159,8 @@ impl ResultBuilder {
             return;
         }
         let Some((revision, value)) = entry else {
-            let (value_length, revision, number) = (0, 0, 0);
-            return self.push(status, flags, count, value_length, revision, number);
+            let result = CommandResult::new(status, flags, count, 0, 0, 0);
+            return self.results.extend_from_slice(&result.0);
         };
         let spent = &mut self.returned_value_bytes[usize::from(self.has_session)];
         let fits = self.data.len() + value.len() <= self.data_bytes_max
@@ -176,34 +170,7 @@ impl ResultBuilder {
             *spent += value.len();
             self.data.extend_from_slice(value);
         }
-        self.push(
-            status,
-            flags,
-            count,
-            value.len() as u32,
-            revision,
-            /* number */ 0,
-        );
-    }
-
-    /// Encodes a `CommandResult`. For a failed transaction, `count` is the number of failed
-    /// conditions that follow. For a failed condition, it is that condition's index.
-    fn push(
-        &mut self,
-        status: u8,
-        flags: u8,
-        count: u16,
-        value_length: u32,
-        revision: u64,
-        number: i64,
-    ) {
-        let mut result = [0; RESULT_BYTES];
-        result[0] = status;
-        result[1] = flags;
-        result[2..4].copy_from_slice(&count.to_le_bytes());
-        result[4..8].copy_from_slice(&value_length.to_le_bytes());
-        result[8..16].copy_from_slice(&revision.to_le_bytes());
-        result[16..24].copy_from_slice(&number.to_le_bytes());
-        self.results.extend_from_slice(&result);
+        let result = CommandResult::new(status, flags, count, value.len() as u32, revision, 0);
+        self.results.extend_from_slice(&result.0);
     }
 }

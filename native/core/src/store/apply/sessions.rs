@@ -9,16 +9,28 @@
 //! For each batch whose response the client has not acknowledged, the table holds the revision of
 //! its first command. That is enough to answer a retry of plain puts and deletes, which return only
 //! their revisions. Other results are stored in RocksDB, and are read when a retry arrives.
+//!
+//! The changes of the open apply batch are *staged* over the table, so that a failed call of
+//! `Store::execute` can undo them. They are merged into it when the apply batch closes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
-#[allow(deprecated)]
-use std::hash::SipHasher;
 
+use super::results::ResultBuilder;
+use crate::bytes::{u32_at, u64_at};
+use crate::command::BatchView;
+use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{PREFIX_BYTES, SESSION_ROW_TAG, tagged_row_range};
+use crate::store::db::keys::{
+    PREFIX_BYTES, Prefix, SESSION_ROW_TAG, group_prefix, session_result_key, session_row_key,
+    tagged_row_range,
+};
+use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::KeyedHashMap;
+
+#[allow(deprecated)]
+use std::hash::SipHasher;
 
 /// The format version and the field sizes of a stored session. See `encode_session` for the layout.
 const SESSION_VERSION: u8 = 1;
@@ -46,46 +58,25 @@ pub(in crate::store) struct AppliedBatch {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::store) struct Session {
-    pub secret_hash: u64,
+struct Session {
+    secret_hash: u64,
     /// The sequence number of the last applied batch. The client numbers a session's batches
     /// consecutively.
-    pub sequence: u64,
+    sequence: u64,
     /// The client has received the results of all batches up to this sequence number.
-    pub acknowledged: u64,
+    acknowledged: u64,
     /// The LRU timestamp: the first revision of the session's latest batch. Even a retried batch
     /// uses up new revisions, so no two sessions have the same value.
-    pub last_used: u64,
+    last_used: u64,
     /// The applied batches with sequence numbers from `acknowledged + 1` to `sequence`.
-    pub window: VecDeque<AppliedBatch>,
-}
-
-/// The new state of a session that the apply batch has used.
-pub(in crate::store) struct StagedSession {
-    pub id: u64,
-    /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
-    pub last_changed_in_call: u64,
-    pub secret_hash: u64,
-    pub evicted: bool,
-    /// The sequence number of the last applied batch.
-    pub sequence: u64,
-    /// The client has received the results of all batches up to this sequence number.
-    pub acknowledged: u64,
-    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
-    /// the commands of a group.
-    pub last_used: u64,
-    /// The batches applied after those that the `SessionTable` has for this session.
-    pub added: Vec<AppliedBatch>,
-    /// The results of the added batches by sequence number, in the format of
-    /// `encode_stored_results`.
-    pub results: Vec<(u64, Vec<u8>)>,
+    window: VecDeque<AppliedBatch>,
 }
 
 /// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, under the fixed key
 /// `00 01 … 0f`.
 ///
 /// Backups contain sessions and are available to clients, so they must not reveal the secrets.
-pub(in crate::store) fn hash_secret(secret: u64) -> u64 {
+fn hash_secret(secret: u64) -> u64 {
     #[allow(deprecated)] // Only this deprecated hasher is guaranteed to remain SipHash-2-4.
     let mut hasher = SipHasher::new_with_keys(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
     hasher.write(&secret.to_le_bytes());
@@ -95,111 +86,45 @@ pub(in crate::store) fn hash_secret(secret: u64) -> u64 {
 impl Session {
     /// Returns the applied, unacknowledged batch with this sequence number. Panics if there is
     /// none.
-    pub fn applied_batch(&self, sequence: u64) -> AppliedBatch {
+    fn applied_batch(&self, sequence: u64) -> AppliedBatch {
         self.window[(sequence - self.acknowledged - 1) as usize]
     }
 
     /// Returns the sequence numbers, up to `last`, of the unacknowledged batches whose results are
     /// in RocksDB.
-    pub fn stored_sequences_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
+    fn stored_sequences_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
         let sequences = self.acknowledged + 1..=last.min(self.sequence);
         sequences
             .filter(|&sequence| self.applied_batch(sequence).location == ResultLocation::Stored)
     }
-}
 
-#[derive(Default)]
-pub(in crate::store) struct SessionTable {
-    pub sessions: KeyedHashMap<u64, Session>,
-    /// Maps `last_used` to the session id. The least recently used session is evicted when the
-    /// table is full.
-    pub by_last_used: BTreeMap<u64, u64>,
-}
-
-impl SessionTable {
-    /// Loads the sessions of the group whose RocksDB keys have the numeric prefix `keyspace`.
-    pub fn load(database: &Database, keyspace: u32) -> Result<SessionTable, StoreError> {
-        let mut rows = database.rows(tagged_row_range(keyspace, SESSION_ROW_TAG));
-        let mut table = SessionTable::default();
-        while let Some((key, value)) = rows.item() {
-            // The key consists of the prefix, one tag byte and the 8-byte session id.
-            let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
-                return Err(StoreError::corrupted("a session row has a malformed key"));
-            };
-            let id = u64::from_be_bytes(id);
-            let session = decode_session(value)
-                .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
-            table.by_last_used.insert(session.last_used, id);
-            table.sessions.insert(id, session);
-            rows.next();
-        }
-        rows.status()?;
-        if table.by_last_used.len() != table.sessions.len() {
-            return Err(StoreError::corrupted(
-                "two sessions have the same last-used revision",
-            ));
-        }
-        Ok(table)
-    }
-
-    /// Merges the *staged* sessions, those that have changed since the previous RocksDB write, into
-    /// this in-memory table. Called just before the next write.
-    pub fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
-        for staged in staged_sessions {
-            if let Some(old) = self.sessions.get(&staged.id) {
-                self.by_last_used.remove(&old.last_used);
-            }
-            if staged.evicted {
-                self.sessions.remove(&staged.id);
-                continue;
-            }
-            let session = self.sessions.entry(staged.id).or_default();
-            // Append the newly applied batches, and drop those that the client has acknowledged
-            // since.
-            session.window.extend(&staged.added);
-            let dropped = staged.acknowledged - session.acknowledged;
-            session.window.drain(..dropped as usize);
-            session.secret_hash = staged.secret_hash;
-            session.sequence = staged.sequence;
-            session.acknowledged = staged.acknowledged;
-            session.last_used = staged.last_used;
-            self.by_last_used.insert(session.last_used, staged.id);
-        }
+    /// Appends the newly applied batches, and drops those that the client has acknowledged since.
+    fn merge(&mut self, staged: &StagedSession) {
+        self.window.extend(&staged.added);
+        let dropped = staged.acknowledged - self.acknowledged;
+        self.window.drain(..dropped as usize);
+        self.secret_hash = staged.secret_hash;
+        self.sequence = staged.sequence;
+        self.acknowledged = staged.acknowledged;
+        self.last_used = staged.last_used;
     }
 }
 
-/// Encodes the value of a session row, from the session's state in the table (`committed`, `None`
-/// if it is new) and the later changes in `staged`. Numbers are little-endian.
+/// Encodes the value of a session row. Numbers are little-endian.
 ///
 /// ```text
 /// 0             1             9          17             25          33
 /// | version = 1 | secret hash | sequence | acknowledged | last used | n u32 | n × (first revision u64, count u32, location u8) |
 /// ```
-pub(in crate::store) fn encode_session(
-    out: &mut Vec<u8>,
-    staged: &StagedSession,
-    committed: Option<&Session>,
-) {
+fn encode_session(out: &mut Vec<u8>, session: &Session) {
     out.clear();
     out.push(SESSION_VERSION);
-    let numbers = [
-        staged.secret_hash,
-        staged.sequence,
-        staged.acknowledged,
-        staged.last_used,
-    ];
-    for number in numbers {
-        out.extend_from_slice(&number.to_le_bytes());
-    }
-    let unacknowledged = (staged.sequence - staged.acknowledged) as usize;
-    out.extend_from_slice(&(unacknowledged as u32).to_le_bytes());
-    let window = committed
-        .into_iter()
-        .flat_map(|committed| &committed.window)
-        .chain(&staged.added);
-    let batch_count = committed.map_or(0, |committed| committed.window.len()) + staged.added.len();
-    // Skip the oldest batches, which the client has acknowledged.
-    for applied_batch in window.skip(batch_count - unacknowledged) {
+    out.extend_from_slice(&session.secret_hash.to_le_bytes());
+    out.extend_from_slice(&session.sequence.to_le_bytes());
+    out.extend_from_slice(&session.acknowledged.to_le_bytes());
+    out.extend_from_slice(&session.last_used.to_le_bytes());
+    out.extend_from_slice(&(session.window.len() as u32).to_le_bytes());
+    for applied_batch in &session.window {
         out.extend_from_slice(&applied_batch.first_revision.to_le_bytes());
         out.extend_from_slice(&applied_batch.count.to_le_bytes());
         out.push(applied_batch.location as u8);
@@ -213,19 +138,12 @@ pub(in crate::store) fn is_valid_session(value: &[u8]) -> bool {
 fn decode_session(value: &[u8]) -> Option<Session> {
     // The offsets are those in the diagram at `encode_session`.
     let (header, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
-    let u64_at = |offset: usize| {
-        u64::from_le_bytes(
-            header[offset..offset + 8]
-                .try_into()
-                .expect("the slice has 8 bytes"),
-        )
-    };
-    let length = u32::from_le_bytes(header[33..37].try_into().expect("the slice has 4 bytes"));
+    let length = u32_at(header, 33);
     let session = Session {
-        secret_hash: u64_at(1),
-        sequence: u64_at(9),
-        acknowledged: u64_at(17),
-        last_used: u64_at(25),
+        secret_hash: u64_at(header, 1),
+        sequence: u64_at(header, 9),
+        acknowledged: u64_at(header, 17),
+        last_used: u64_at(header, 25),
         window: window
             .chunks(APPLIED_BATCH_BYTES)
             .map(decode_applied_batch)
@@ -250,6 +168,409 @@ fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
         count: u32::from_le_bytes(*count),
         location,
     })
+}
+
+/// The new state of a session that the apply batch has used.
+struct StagedSession {
+    id: u64,
+    /// The `UndoLog::call_number` of the `Store::execute` call that last changed this session.
+    last_changed_in_call: u64,
+    secret_hash: u64,
+    evicted: bool,
+    /// The sequence number of the last applied batch.
+    sequence: u64,
+    /// The client has received the results of all batches up to this sequence number.
+    acknowledged: u64,
+    /// The LRU timestamp: the revision at which the client's latest batch began. Revisions count
+    /// the commands of a group.
+    last_used: u64,
+    /// The batches applied after those that the table has for this session.
+    added: Vec<AppliedBatch>,
+    /// The results of the added batches by sequence number, in the format of
+    /// `encode_stored_results`.
+    results: Vec<(u64, Vec<u8>)>,
+}
+
+/// The decision on a client batch that belongs to a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::store) enum Admission {
+    /// The session never existed, or was evicted.
+    UnknownSession,
+    /// The batch's secret does not match the session's.
+    WrongSecret,
+    /// An earlier batch is missing.
+    SequenceGap,
+    /// The batch is next in sequence, but its keys are locked or in another shard. It is rejected
+    /// with this status code, and does not consume its sequence number.
+    Rejected(u8),
+    /// The batch is next in sequence. Execute it, then call `record_applied`.
+    Apply,
+    /// The batch was already applied, and the client has not acknowledged it yet.
+    Duplicate(AppliedBatch),
+    /// The batch was already applied and acknowledged, so its results are discarded.
+    Acknowledged,
+}
+
+#[derive(Default)]
+pub(in crate::store) struct Sessions {
+    /// The table: the sessions as of the last closed apply batch.
+    committed: KeyedHashMap<u64, Session>,
+    /// Maps `last_used` to the id of each session in the table, for eviction.
+    by_last_used: BTreeMap<u64, u64>,
+    /// The sessions that the open apply batch has used.
+    staged: Vec<StagedSession>,
+    /// Maps a session id to its index in `staged`.
+    by_id: KeyedHashMap<u64, u32>,
+    live_count: usize,
+    /// Where `evict` resumes its search of `by_last_used`. The table's sessions with
+    /// a lower `last_used` are already in `staged`.
+    eviction_cursor: u64,
+    undo_log: UndoLog,
+}
+
+/// The information needed to undo the current *call* of `Store::execute` if it fails. One apply
+/// batch spans many calls.
+#[derive(Default)]
+struct UndoLog {
+    call_number: u64,
+    staged_count: usize,
+    live_count: usize,
+    eviction_cursor: u64,
+    /// For each previously staged session that this call changed: its index in `staged`, and its
+    /// state at the start of the call.
+    saved: Vec<(u32, SavedSession)>,
+}
+
+struct SavedSession {
+    evicted: bool,
+    sequence: u64,
+    acknowledged: u64,
+    last_used: u64,
+    added_count: usize,
+    results_count: usize,
+}
+
+impl Sessions {
+    /// Loads the sessions of the group whose RocksDB keys have the numeric prefix `keyspace`.
+    pub fn load(database: &Database, keyspace: u32) -> Result<Sessions, StoreError> {
+        let mut rows = database.rows(tagged_row_range(keyspace, SESSION_ROW_TAG));
+        let mut table = Sessions::default();
+        while let Some((key, value)) = rows.item() {
+            // The key consists of the prefix, one tag byte and the 8-byte session id.
+            let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
+                return Err(StoreError::corrupted("a session row has a malformed key"));
+            };
+            let id = u64::from_be_bytes(id);
+            let session = decode_session(value)
+                .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
+            table.by_last_used.insert(session.last_used, id);
+            table.committed.insert(id, session);
+            rows.next();
+        }
+        rows.status()?;
+        if table.by_last_used.len() != table.committed.len() {
+            return Err(StoreError::corrupted(
+                "two sessions have the same last-used revision",
+            ));
+        }
+        table.live_count = table.committed.len();
+        Ok(table)
+    }
+
+    /// Returns the number of sessions that are not evicted, including those that are only in the
+    /// table.
+    pub fn live_count(&self) -> usize {
+        self.live_count
+    }
+
+    /// Starts a new call, whose changes `undo` can revert.
+    pub fn begin(&mut self) {
+        self.undo_log.call_number += 1;
+        self.undo_log.staged_count = self.staged.len();
+        self.undo_log.live_count = self.live_count;
+        self.undo_log.eviction_cursor = self.eviction_cursor;
+        self.undo_log.saved.clear();
+    }
+
+    /// Reverts all changes since `begin`.
+    pub fn undo(&mut self) {
+        for session in self.staged.drain(self.undo_log.staged_count..) {
+            self.by_id.remove(&session.id);
+        }
+        for (index, saved) in self.undo_log.saved.drain(..) {
+            let session = &mut self.staged[index as usize];
+            session.evicted = saved.evicted;
+            session.sequence = saved.sequence;
+            session.acknowledged = saved.acknowledged;
+            session.last_used = saved.last_used;
+            session.added.truncate(saved.added_count);
+            session.results.truncate(saved.results_count);
+        }
+        self.live_count = self.undo_log.live_count;
+        self.eviction_cursor = self.undo_log.eviction_cursor;
+    }
+
+    /// Returns a staged session for modification, and saves its state for `undo` on the first use
+    /// in this call.
+    fn save_and_get_mut(&mut self, index: u32) -> &mut StagedSession {
+        let session = &mut self.staged[index as usize];
+        if session.last_changed_in_call != self.undo_log.call_number {
+            session.last_changed_in_call = self.undo_log.call_number;
+            let saved = SavedSession {
+                evicted: session.evicted,
+                sequence: session.sequence,
+                acknowledged: session.acknowledged,
+                last_used: session.last_used,
+                added_count: session.added.len(),
+                results_count: session.results.len(),
+            };
+            self.undo_log.saved.push((index, saved));
+        }
+        session
+    }
+
+    /// Creates a session. `id` is the revision of the command that registers it. If there are
+    /// already `sessions_max` sessions, evicts the least recently used one.
+    ///
+    /// All replicas must evict the same session, although they write to RocksDB at different times
+    /// and so have different sessions staged. They do, because `evict` always finds the lowest
+    /// `last_used`, which depends only on the log.
+    pub fn register(&mut self, sessions_max: usize, id: u64, secret: u64) {
+        while self.live_count >= sessions_max {
+            self.evict();
+        }
+        self.live_count += 1;
+        let session = self.insert(id);
+        session.secret_hash = hash_secret(secret);
+        session.last_used = id;
+    }
+
+    /// Evicts the least recently used session. Using a session stages it, so an unstaged session is
+    /// always older than a staged one.
+    fn evict(&mut self) {
+        let oldest_unstaged = self
+            .by_last_used
+            .range(self.eviction_cursor..)
+            .find(|(_, id)| !self.by_id.contains_key(id));
+        match oldest_unstaged.map(|(&last_used, &id)| (last_used, id)) {
+            Some((last_used, id)) => {
+                self.eviction_cursor = last_used + 1;
+                self.insert(id).evicted = true;
+            }
+            None => {
+                // Every session is staged.
+                self.eviction_cursor = u64::MAX;
+                let candidates = (0..)
+                    .zip(&self.staged)
+                    .filter(|(_, session)| !session.evicted);
+                let oldest = candidates.min_by_key(|(_, session)| session.last_used);
+                let (index, _) = oldest.expect("a full table has a session to evict");
+                self.save_and_get_mut(index).evicted = true;
+            }
+        }
+        self.live_count -= 1;
+    }
+
+    /// Stages a copy of the table's session, or a new session if the table has none.
+    fn insert(&mut self, id: u64) -> &mut StagedSession {
+        let in_table = self.committed.get(&id);
+        self.by_id.insert(id, self.staged.len() as u32);
+        self.staged.push(StagedSession {
+            id,
+            last_changed_in_call: self.undo_log.call_number,
+            secret_hash: in_table.map_or(0, |in_table| in_table.secret_hash),
+            evicted: false,
+            sequence: in_table.map_or(0, |in_table| in_table.sequence),
+            acknowledged: in_table.map_or(0, |in_table| in_table.acknowledged),
+            last_used: in_table.map_or(0, |in_table| in_table.last_used),
+            added: Vec::new(),
+            results: Vec::new(),
+        });
+        self.staged.last_mut().expect("just pushed")
+    }
+
+    /// Stages and returns the batch's session. If the session is unknown or the secret is wrong,
+    /// changes nothing and returns the rejection.
+    fn stage_session(&mut self, batch: &BatchView<'_>) -> Result<&mut StagedSession, Admission> {
+        let id = batch.session;
+        let secret_hash = hash_secret(batch.secret);
+        if let Some(&index) = self.by_id.get(&id) {
+            return match &self.staged[index as usize] {
+                session if session.evicted => Err(Admission::UnknownSession),
+                session if session.secret_hash != secret_hash => Err(Admission::WrongSecret),
+                _ => Ok(self.save_and_get_mut(index)),
+            };
+        }
+        match self.committed.get(&id) {
+            None => Err(Admission::UnknownSession),
+            Some(in_table) if in_table.secret_hash != secret_hash => Err(Admission::WrongSecret),
+            Some(_) => Ok(self.insert(id)),
+        }
+    }
+
+    // SAFETY: only the client that registered a session can use it.
+    // Claim:   a batch with the wrong secret is not applied, consumes no sequence number, reveals
+    //          nothing about the session, and does not keep it alive.
+    // Why:     session ids are revisions and can be guessed, but the secret has 64 random bits and
+    //          is checked first.
+    // Assumes: secrets appear only in batches and in the log. The store, and so any backup, holds
+    //          only their hashes (`hash_secret`).
+    // Tested:  tests/store/sessions.rs; test/server/idempotency.test.ts.
+    /// Decides whether to execute a batch, and marks its session as used. Also returns the
+    /// session's last applied sequence number after this batch, or zero if the session is unknown
+    /// or the secret is wrong.
+    ///
+    /// `rejection_status` returns a status if the batch's keys are locked or in another shard. It
+    /// is called last, so a duplicate is reported as applied even if its keys have since moved or
+    /// been locked.
+    pub fn admit(
+        &mut self,
+        batch: &BatchView<'_>,
+        first_revision: u64,
+        rejection_status: impl FnOnce() -> Option<u8>,
+    ) -> (Admission, u64) {
+        let session = match self.stage_session(batch) {
+            Ok(session) => session,
+            Err(admission) => return (admission, 0),
+        };
+        session.last_used = first_revision;
+        let admission = if batch.sequence <= session.acknowledged {
+            Admission::Acknowledged
+        } else if batch.sequence <= session.sequence {
+            let last_sequence = session.sequence;
+            return (Admission::Duplicate(self.original(batch)), last_sequence);
+        } else if batch.sequence > session.sequence + 1 {
+            Admission::SequenceGap
+        } else if let Some(status) = rejection_status() {
+            Admission::Rejected(status)
+        } else {
+            // The unacknowledged batches cannot pile up: `parse_batch` has checked that
+            // `batch.sequence` is not too far ahead of `batch.acknowledged`.
+            session.sequence = batch.sequence;
+            session.acknowledged = session.acknowledged.max(batch.acknowledged);
+            Admission::Apply
+        };
+        (admission, session.sequence)
+    }
+
+    /// Returns the applied, unacknowledged batch that `retry` repeats. Its session must be staged.
+    fn original(&self, retry: &BatchView<'_>) -> AppliedBatch {
+        let staged = &self.staged[self.by_id[&retry.session] as usize];
+        let later_batches = (staged.sequence - retry.sequence) as usize;
+        match staged.added.iter().nth_back(later_batches) {
+            Some(original) => *original,
+            None => self.committed[&retry.session].applied_batch(retry.sequence),
+        }
+    }
+
+    /// Records the results of a batch that `admit` accepted.
+    pub fn record_applied(
+        &mut self,
+        batch: &BatchView<'_>,
+        first_revision: u64,
+        result_builder: &ResultBuilder,
+    ) {
+        let index = self.by_id[&batch.session];
+        let session = self.save_and_get_mut(index);
+        // Plain puts and deletes return only their revisions, which `first_revision` implies.
+        let location = if batch.has_implied_results {
+            ResultLocation::Implied
+        } else if result_builder.results().len() + result_builder.data().len()
+            > SESSION_RESULT_BYTES_MAX
+        {
+            ResultLocation::Discarded
+        } else {
+            session
+                .results
+                .push((batch.sequence, encode_stored_results(result_builder)));
+            ResultLocation::Stored
+        };
+        session.added.push(AppliedBatch {
+            first_revision,
+            count: batch.count,
+            location,
+        });
+    }
+
+    /// Returns the batch's results if this apply batch produced them. Otherwise they are in
+    /// RocksDB.
+    pub fn staged_results(&self, batch: &BatchView<'_>) -> Option<&[u8]> {
+        let session = &self.staged[*self.by_id.get(&batch.session)? as usize];
+        session
+            .results
+            .iter()
+            .find(|(sequence, _)| *sequence == batch.sequence)
+            .map(|(_, bytes)| &bytes[..])
+    }
+
+    /// Called when the apply batch closes. Merges the staged sessions into the table, and adds them
+    /// and their stored results to `write_batch`, under the RocksDB key prefix `keyspace`.
+    pub fn close(&mut self, keyspace: u32, write_batch: &mut WriteBatchBuilder) {
+        let prefix = group_prefix(keyspace);
+        let mut staged = std::mem::take(&mut self.staged);
+        self.by_id = KeyedHashMap::default();
+        self.eviction_cursor = 0;
+        staged.sort_unstable_by_key(|session| session.id);
+        for session in &staged {
+            self.write_results(session, &prefix, write_batch);
+        }
+        let mut row = Vec::new();
+        for staged in staged {
+            let key = session_row_key(staged.id);
+            if let Some(old) = self.committed.get(&staged.id) {
+                self.by_last_used.remove(&old.last_used);
+            }
+            if !staged.evicted {
+                self.by_last_used.insert(staged.last_used, staged.id);
+                let session = self.committed.entry(staged.id).or_default();
+                session.merge(&staged);
+                encode_session(&mut row, session);
+                write_batch.put(&prefix, &key, &row, &[]);
+            } else if self.committed.remove(&staged.id).is_some() {
+                write_batch.delete(&prefix, &key);
+            }
+        }
+    }
+
+    /// Keeps results only for the unacknowledged batches of sessions that still exist.
+    fn write_results(&self, staged: &StagedSession, prefix: &Prefix, out: &mut WriteBatchBuilder) {
+        let discard_up_to = match staged.evicted {
+            true => u64::MAX,
+            false => staged.acknowledged,
+        };
+        if let Some(in_table) = self.committed.get(&staged.id) {
+            for sequence in in_table.stored_sequences_up_to(discard_up_to) {
+                out.delete(prefix, &session_result_key(staged.id, sequence));
+            }
+        }
+        for (sequence, bytes) in &staged.results {
+            if *sequence > discard_up_to {
+                let key = session_result_key(staged.id, *sequence);
+                out.put(prefix, &key, bytes, &[]);
+            }
+        }
+    }
+}
+
+/// Encodes `| length of results u32 LE | results … | data … |`. `results` holds the fixed-size
+/// `CommandResult`s. `data` holds the values that they return.
+fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
+    let length = result_builder.results().len() as u32;
+    [
+        &length.to_le_bytes()[..],
+        result_builder.results(),
+        result_builder.data(),
+    ]
+    .concat()
+}
+
+/// Splits the output of `encode_stored_results` into results and data.
+pub fn decode_stored_results(stored: &[u8]) -> Result<(&[u8], &[u8]), StoreError> {
+    let (length, rest) = stored
+        .split_first_chunk::<4>()
+        .ok_or_else(|| StoreError::corrupted("stored session results have no length prefix"))?;
+    rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+        .ok_or_else(|| StoreError::corrupted("stored session results are truncated"))
 }
 
 #[cfg(test)]

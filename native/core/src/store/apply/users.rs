@@ -12,9 +12,6 @@ use super::staged_data::StagedData;
 use crate::command::Command;
 use crate::store::StoreError;
 use crate::store::db::keys::{USERS_KEY, group_prefix};
-use crate::store::db::value::StoredValue;
-use crate::store::encode::ScanPageWriter;
-use crate::store::read::read_snapshot::ReadSnapshot;
 
 /// A compare-and-set: replaces the row with `command.value` if the row still has the revision
 /// that the command expects. An absent row has revision 0. The result is 1 if the row was
@@ -43,21 +40,4 @@ pub(in crate::store) fn replace_users(
         users.put(USERS_KEY, revision, command.value);
     }
     Ok(Outcome::number(is_expected.into()))
-}
-
-/// Answers a scan that explicitly asks for the users row. The page is empty if there is no row.
-pub(in crate::store) fn users_page(
-    snapshot: &ReadSnapshot,
-    keys_only: bool,
-) -> Result<ScanPageWriter, StoreError> {
-    let mut page = ScanPageWriter::default();
-    if let Some(row) = snapshot.get(
-        &group_prefix(snapshot.descriptor().group_keyspace.id()),
-        USERS_KEY,
-    )? {
-        let stored = StoredValue::parse(&row)?;
-        let value = if keys_only { &[] } else { stored.bytes };
-        page.push(USERS_KEY, stored.revision, value);
-    }
-    Ok(page)
 }

@@ -44,25 +44,17 @@ impl CompactionUrgency {
     /// Recomputes the flag from the number of level-0 files, and sets it if that number is
     /// unavailable. Takes a few microseconds.
     pub fn update(&self, db: &DB) {
-        let files = db.property_value(num_files_at_level(0));
-        let files = files.ok().flatten().and_then(|text| text.parse().ok());
-        let is_urgent = files.is_none_or(|files: i32| files >= L0_UNTHROTTLE_TRIGGER);
+        let is_urgent = level0_file_count(db).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
         self.0.store(is_urgent, Ordering::Relaxed);
-    }
-
-    pub fn filter_factory(&self) -> ThrottleFilterFactory {
-        ThrottleFilterFactory(self.clone())
     }
 }
 
-pub(in crate::store) struct ThrottleFilterFactory(CompactionUrgency);
-
-impl CompactionFilterFactory for ThrottleFilterFactory {
+impl CompactionFilterFactory for CompactionUrgency {
     type Filter = ThrottleFilter;
 
     fn create(&mut self, _context: CompactionFilterContext) -> ThrottleFilter {
         ThrottleFilter {
-            urgency: self.0.clone(),
+            urgency: self.clone(),
             bytes_in_step: 0,
             step_started: Instant::now(),
         }
@@ -96,4 +88,8 @@ impl CompactionFilter for ThrottleFilter {
     fn name(&self) -> &CStr {
         c"eraft"
     }
+}
+
+pub(super) fn level0_file_count(db: &DB) -> Option<i32> {
+    db.property_value(num_files_at_level(0)).ok()??.parse().ok()
 }

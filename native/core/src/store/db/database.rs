@@ -10,14 +10,15 @@ use rocksdb::{
     WriteOptions, properties,
 };
 
-use super::compaction_throttle::CompactionUrgency;
+use super::compaction_throttle::{CompactionUrgency, level0_file_count};
 use super::keys::{
     IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, RowRange, keyspace_begin, keyspace_end,
 };
 use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
 use super::write_batch::WriteBatchBuilder;
 use crate::store::{MemoryDisk, StoreError, StoreOptions};
-use crate::sys::{self, FileSystem, RealFileSystem};
+use crate::sys;
+use crate::sys::{FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/log-format.md.
 pub const FORMAT_VERSION: u32 = 5;
@@ -31,7 +32,7 @@ pub(super) const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
 const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
-const MEMORY_L0_FILES_MAX: usize = 4;
+const MEMORY_L0_FILES_MAX: i32 = 4;
 
 pub(in crate::store) struct Database {
     pub db: DB,
@@ -120,15 +121,8 @@ impl Database {
     /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
     /// delay the write (a write stall).
     pub fn write(&self, batch: WriteBatch, no_slowdown: bool) -> Result<(), StoreError> {
-        if self
-            .memory_disk
-            .as_ref()
-            .is_some_and(MemoryDisk::should_fail_write)
-        {
-            return Err(injected_io_error());
-        }
-        if self.memory_disk.as_ref().is_some_and(MemoryDisk::is_full) {
-            return Err(memory_disk_full_error());
+        if let Some(memory_disk) = &self.memory_disk {
+            memory_disk.check_write()?;
         }
         let options = if no_slowdown {
             &self.no_slowdown_write_options
@@ -176,34 +170,19 @@ impl Database {
     /// since the last flush.
     pub fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
         if let Some(memory_disk) = &self.memory_disk {
-            if memory_disk.should_fail_flush() {
-                return Err(injected_io_error());
-            }
-            // If the flushed data would not fit, mark the disk as full, so that later writes fail.
-            if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
-                return Err(memory_disk_full_error());
-            }
-        }
-        if self.memory_disk.is_none() && !self.has_disk_space_for(written_bytes) {
+            let table_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
+            memory_disk.check_flush(table_bytes + self.unflushed_bytes())?;
+        } else if !self.has_disk_space_for(written_bytes) {
             let reason = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { reason });
         }
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.db.flush_opt(&options)?;
-        if self.memory_disk.is_some() && self.level0_file_count() >= MEMORY_L0_FILES_MAX {
+        if self.memory_disk.is_some() && level0_file_count(&self.db) >= Some(MEMORY_L0_FILES_MAX) {
             self.db.compact_range::<&[u8], &[u8]>(None, None);
         }
         Ok(())
-    }
-
-    fn level0_file_count(&self) -> usize {
-        let files = self.db.property_value(properties::num_files_at_level(0));
-        files
-            .ok()
-            .flatten()
-            .and_then(|n| n.parse().ok())
-            .unwrap_or(0)
     }
 
     /// Returns true if the disk has enough free space for a flush. After a flush fails for lack of
@@ -233,10 +212,6 @@ impl Database {
         options.fill_cache(false);
         let value = self.db.get_pinned_opt(key, &options).ok()??;
         Some((key.len() + value.len()) as u64)
-    }
-
-    fn estimated_bytes_after_flush(&self) -> u64 {
-        self.int_property(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
     }
 
     pub fn unflushed_bytes(&self) -> u64 {
@@ -327,16 +302,6 @@ impl Drop for Database {
         self.db.cancel_all_background_work(/* wait */ true);
         self.restrict_permissions();
     }
-}
-
-fn injected_io_error() -> StoreError {
-    let reason = "injected I/O error".to_owned();
-    StoreError::Io { reason }
-}
-
-fn memory_disk_full_error() -> StoreError {
-    let reason = "the in-memory disk has no space left".to_owned();
-    StoreError::DiskFull { reason }
 }
 
 fn write_options(no_slowdown: bool) -> WriteOptions {

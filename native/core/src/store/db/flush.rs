@@ -17,7 +17,7 @@ use crate::store::shard::published::PublishedGroups;
 /// skip this many.
 const DELETIONS_MAX: u32 = 32 * 1024;
 
-pub(in crate::store) struct Flusher {
+pub struct Flusher {
     database: Arc<Database>,
     published: Arc<PublishedGroups>,
     deletions_since_flush: AtomicU32,
@@ -28,7 +28,10 @@ pub(in crate::store) struct Flusher {
 }
 
 impl Flusher {
-    pub fn new(database: Arc<Database>, published: Arc<PublishedGroups>) -> Flusher {
+    pub(in crate::store) fn new(
+        database: Arc<Database>,
+        published: Arc<PublishedGroups>,
+    ) -> Flusher {
         Flusher {
             database,
             published,
@@ -39,13 +42,15 @@ impl Flusher {
     }
 
     /// Adds a write to the counters by which the caller decides when to flush.
-    pub fn count_write(&self, batch: &WriteBatchBuilder) {
+    pub(in crate::store) fn count_write(&self, batch: &WriteBatchBuilder) {
         self.deletions_since_flush
             .fetch_add(batch.deletions(), Ordering::Relaxed);
         self.bytes_since_flush
             .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
     }
 
+    /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
+    /// so do not call it on the Node.js event loop thread.
     pub fn reload_flushed_indexes_if_stale(&self) -> Result<(), StoreError> {
         // RocksDB's super version number changes with each flush.
         let version = self.database.super_version();
@@ -59,14 +64,8 @@ impl Flusher {
 
     /// Reads the flushed indexes from the table files, and copies them into `published`, the
     /// in-memory group state that readers see.
-    pub fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
-        let groups: Vec<u32> = self
-            .published
-            .lock()
-            .unflushed_groups
-            .iter()
-            .copied()
-            .collect();
+    pub(in crate::store) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
+        let groups = self.published.lock().unflushed_groups.clone();
         for group in groups {
             let flushed = self.flushed_index(group)?;
             let mut published = self.published.lock();
@@ -81,26 +80,32 @@ impl Flusher {
         Ok(())
     }
 
+    /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
+    /// memtables, and compactions drop tombstones only from table files.
     pub fn has_many_deletions(&self) -> bool {
         self.deletions_since_flush.load(Ordering::Relaxed) >= DELETIONS_MAX
     }
 
-    pub fn flush(&self) -> Result<(), StoreError> {
+    pub(in crate::store) fn flush(&self) -> Result<(), StoreError> {
         self.deletions_since_flush.store(0, Ordering::Relaxed);
         self.flush_memtables()?;
         self.reload_flushed_indexes()
     }
 
+    /// Returns the bytes written since the last explicit flush. Flushes that RocksDB starts itself
+    /// do not reset this count. The call is cheap.
     pub fn written_bytes(&self) -> u64 {
         self.bytes_since_flush.load(Ordering::Relaxed)
     }
 
+    /// Returns an upper bound on the bytes that are written but not flushed. Unlike
+    /// `written_bytes`, it also falls when RocksDB flushes by itself.
     pub fn unflushed_bytes(&self) -> u64 {
         self.written_bytes().min(self.database.unflushed_bytes())
     }
 
     /// Flushes and resets `written_bytes`, but does not update the flushed indexes.
-    pub fn flush_memtables(&self) -> Result<(), StoreError> {
+    pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
         let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
         // The flush first checks that the disk has room for `written` bytes. If it fails, these
         // bytes are still unflushed, so count them again.

@@ -164,11 +164,8 @@ const LOG_BASE_TAG: [u8; 9] = *b"installed";
 const TOMBSTONE_TAG: [u8; 7] = *b"removed";
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `GroupState`.
-pub(in crate::store) fn state_key(group: u32) -> [u8; 9] {
-    let mut key = [0; 9];
-    key[..5].copy_from_slice(&STATE_TAG);
-    key[5..].copy_from_slice(&group.to_be_bytes());
-    key
+pub(in crate::store) fn state_key(group: u32) -> Vec<u8> {
+    [&STATE_TAG[..], &group.to_be_bytes()].concat()
 }
 
 /// Returns the group id if `key` is the full key of a `GroupState`.
@@ -178,11 +175,8 @@ pub fn parse_state_key(key: &[u8]) -> Option<u32> {
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `LogBase`. It records where the
 /// Raft log must begin after the group's state was installed from a snapshot or a split.
-pub(in crate::store) fn log_base_key(group: u32) -> [u8; 13] {
-    let mut key = [0; 13];
-    key[..9].copy_from_slice(&LOG_BASE_TAG);
-    key[9..].copy_from_slice(&group.to_be_bytes());
-    key
+pub(in crate::store) fn log_base_key(group: u32) -> Vec<u8> {
+    [&LOG_BASE_TAG[..], &group.to_be_bytes()].concat()
 }
 
 /// Returns the group id if `key` is the full key of a `LogBase`.
@@ -191,11 +185,8 @@ pub fn parse_log_base_key(key: &[u8]) -> Option<u32> {
 }
 
 /// Returns the key suffix, after `METADATA_PREFIX`, of a group's `Tombstone`.
-pub(in crate::store) fn tombstone_key(group: u32) -> [u8; 11] {
-    let mut key = [0; 11];
-    key[..7].copy_from_slice(&TOMBSTONE_TAG);
-    key[7..].copy_from_slice(&group.to_be_bytes());
-    key
+pub(in crate::store) fn tombstone_key(group: u32) -> Vec<u8> {
+    [&TOMBSTONE_TAG[..], &group.to_be_bytes()].concat()
 }
 
 /// Returns the group id if `key` is the full key of a `Tombstone`.

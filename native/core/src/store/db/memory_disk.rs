@@ -107,19 +107,6 @@ impl MemoryDisk {
         self.quota.full.store(false, Ordering::Relaxed);
     }
 
-    /// Marks the disk as full if table files totalling `bytes` would exceed the capacity, and as
-    /// not full otherwise. Returns true if it is full.
-    pub(in crate::store) fn update_is_full(&self, bytes: u64) -> bool {
-        let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
-        self.quota.full.store(full, Ordering::Relaxed);
-        full
-    }
-
-    /// Returns true if the last flush ran out of space.
-    pub(in crate::store) fn is_full(&self) -> bool {
-        self.quota.full.load(Ordering::Relaxed)
-    }
-
     /// Makes the next `count` writes to the store fail.
     pub fn fail_next_writes(&self, count: u32) {
         self.write_failures_left.store(count, Ordering::Relaxed);
@@ -130,20 +117,35 @@ impl MemoryDisk {
         self.flush_failures_left.store(count, Ordering::Relaxed);
     }
 
-    /// Consumes one injected write failure, if any remains.
-    pub(in crate::store) fn should_fail_write(&self) -> bool {
-        try_decrement(&self.write_failures_left)
+    /// Fails if a write failure is injected, or the last flush ran out of space.
+    pub(super) fn check_write(&self) -> Result<(), StoreError> {
+        consume_failure(&self.write_failures_left)?;
+        self.check_space()
     }
 
-    /// Consumes one injected flush failure, if any remains.
-    pub(in crate::store) fn should_fail_flush(&self) -> bool {
-        try_decrement(&self.flush_failures_left)
+    /// Fails if a flush failure is injected, or table files of `bytes` would exceed the capacity.
+    pub(super) fn check_flush(&self, bytes: u64) -> Result<(), StoreError> {
+        consume_failure(&self.flush_failures_left)?;
+        let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
+        self.quota.full.store(full, Ordering::Relaxed);
+        self.check_space()
+    }
+
+    fn check_space(&self) -> Result<(), StoreError> {
+        if self.quota.full.load(Ordering::Relaxed) {
+            let reason = "the in-memory disk has no space left".to_owned();
+            return Err(StoreError::DiskFull { reason });
+        }
+        Ok(())
     }
 }
 
-/// Decrements `count`. Returns false if it was already zero.
-fn try_decrement(count: &AtomicU32) -> bool {
-    let decrement = |count: u32| count.checked_sub(1);
-    let relaxed = Ordering::Relaxed;
-    count.fetch_update(relaxed, relaxed, decrement).is_ok()
+fn consume_failure(failures_left: &AtomicU32) -> Result<(), StoreError> {
+    let consumed =
+        failures_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
+    if consumed.is_ok() {
+        let reason = "injected I/O error".to_owned();
+        return Err(StoreError::Io { reason });
+    }
+    Ok(())
 }

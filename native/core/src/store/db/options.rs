@@ -124,7 +124,7 @@ impl StoreOptions {
             options.set_disable_auto_compactions(true);
         } else {
             // This filter drops nothing. It throttles compactions by sleeping.
-            options.set_compaction_filter_factory(urgency.filter_factory());
+            options.set_compaction_filter_factory(urgency.clone());
             options.add_compact_on_deletion_collector_factory(
                 DELETIONS_WINDOW,
                 DELETIONS_IN_WINDOW,

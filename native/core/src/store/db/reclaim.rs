@@ -10,7 +10,8 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -60,7 +61,7 @@ struct Garbage {
     bytes: u64,
 }
 
-pub(in crate::store) struct Reclaimer {
+pub struct Reclaimer {
     database: Arc<Database>,
     sample: Arc<Mutex<DeletionSample>>,
     /// Sorted by key.
@@ -74,7 +75,10 @@ pub(in crate::store) struct Reclaimer {
 }
 
 impl Reclaimer {
-    pub fn new(database: Arc<Database>, sample: Arc<Mutex<DeletionSample>>) -> Reclaimer {
+    pub(in crate::store) fn new(
+        database: Arc<Database>,
+        sample: Arc<Mutex<DeletionSample>>,
+    ) -> Reclaimer {
         Reclaimer {
             database,
             sample,
@@ -125,6 +129,10 @@ impl Reclaimer {
             .or_else(|| self.find_part_to_compact(middle..part.end))
     }
 
+    /// Updates the estimate of the garbage, and returns true if the caller should flush and then
+    /// call `start`. Call it about once a second. Also call it with `will_flush` before a
+    /// flush for any other reason, after which the deleted rows could no longer be looked up. May
+    /// read from disk.
     pub fn is_due(&mut self, now_ms: u64, will_flush: bool) -> bool {
         if !will_flush && now_ms < self.measure_at_ms {
             return false;
@@ -148,6 +156,7 @@ impl Reclaimer {
         self.planned.is_some() && now_ms >= due_at_ms.max(self.paused_until_ms)
     }
 
+    /// Starts to compact the key range of the garbage in the background.
     pub fn start(&mut self) {
         let Some((part, _)) = self.planned.take() else {
             return;

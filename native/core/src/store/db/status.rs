@@ -42,13 +42,9 @@ pub(in crate::store) fn status(
         compactions_running: read_property(properties::NUM_RUNNING_COMPACTIONS),
         compaction_pending_bytes: read_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
         background_errors: read_property(properties::BACKGROUND_ERRORS),
-        stalled: is_stalled(database),
+        stalled: read_property(properties::IS_WRITE_STOPPED) != 0
+            || read_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0,
         read_snapshots: read_snapshots as u64,
         sessions: sessions.map(|sessions| sessions as u64),
     }
-}
-
-fn is_stalled(database: &Database) -> bool {
-    database.int_property(properties::IS_WRITE_STOPPED) != 0
-        || database.int_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0
 }

@@ -102,7 +102,6 @@ impl ExpirySearch {
         let end = group_end.min(span_end);
         let start = group_start.max(span_start).min(end.clone());
         let mut timers = snapshot.iterator((start, end));
-        timers.seek_to_first();
         // A seek is expensive, so it counts towards `TIMERS_SCANNED_MAX` like one full span.
         self.timers_scanned += TIMERS_PER_SPAN;
         let mut new_spans: Vec<(Key, u64)> = vec![(span.first.clone(), NEVER)];
@@ -133,7 +132,7 @@ impl ExpirySearch {
                 self.keys.extend_from_slice(key);
             }
             (count, self.timers_scanned) = (count + 1, self.timers_scanned + 1);
-            timers.next();
+            timers.advance();
         }
         timers.status()?;
         // Merge a span with few timers, none of them due. Such a span was not subdivided above.

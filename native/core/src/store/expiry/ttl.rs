@@ -25,7 +25,7 @@ use crate::store::apply::locks::{load_lock_state, save_lock_state};
 use crate::store::apply::results::Outcome;
 use crate::store::apply::staged_data::StagedData;
 use crate::store::txn::lock_table::TxnLocks;
-use crate::store::watch::change_capture::ChangeCapture;
+use crate::store::watch::change_log::ChangeCapture;
 
 /// A key is not deleted while a cross-shard transaction has locked it. Its timer is postponed by
 /// this much.
@@ -63,7 +63,11 @@ pub(in crate::store) fn expire(
         // A cross-shard transaction is using the key.
         postpone_timer(data, key)?;
     } else {
-        expire_and_reschedule(data, changes, key, revision)?;
+        // Any key may be a distributed lock. An ordinary key is one without a holder or waiters.
+        // Loading calls `delete_if_expired`, and drops expired waiters.
+        let lock_state = load_lock_state(data, key, revision)?;
+        // Saving sets the timer to the next expiry, or deletes it if nothing is left to expire.
+        save_lock_state(data, changes, key, &lock_state);
     }
     Ok(Outcome::DONE)
 }
@@ -78,20 +82,5 @@ fn postpone_timer(data: &mut StagedData<'_>, key: &[u8]) -> Result<(), StoreErro
     data.budget.charge(contents.len());
     let due = data.clock.ttl_time() + LOCKED_KEY_RETRY_MS;
     data.timers.put(key, due, &contents);
-    Ok(())
-}
-
-/// Any key may be a distributed lock, so expiry shares the code in `locks.rs`. An ordinary key
-/// is handled as a lock without a holder or waiters.
-fn expire_and_reschedule(
-    data: &mut StagedData<'_>,
-    changes: &mut ChangeCapture<'_>,
-    key: &[u8],
-    revision: u64,
-) -> Result<(), StoreError> {
-    // Loading calls `delete_if_expired`, and drops expired waiters.
-    let lock_state = load_lock_state(data, key, revision)?;
-    // Saving sets the timer to the next expiry, or deletes it if nothing is left to expire.
-    save_lock_state(data, changes, key, &lock_state);
     Ok(())
 }

@@ -8,23 +8,35 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
 use crate::command::ReadRequest;
-use crate::store::{ReadSnapshot, StoreError, TxnLockInfo};
+use crate::store::shard::published::PublishedGroups;
+use crate::store::txn::payload::LockId;
+use crate::store::{Export, ReadSnapshot, StoreError, TxnLockInfo};
 
 /// Keyed by whether a group holds system keys, and the start of its range.
 type Parts = BTreeMap<(bool, Vec<u8>), ReadSnapshot>;
 
-#[derive(Default)]
-pub(in crate::store) struct CrossShardSnapshots {
+pub struct CrossShardSnapshots {
+    published: Arc<PublishedGroups>,
     by_id: Mutex<FxHashMap<u64, Parts>>,
 }
 
 impl CrossShardSnapshots {
-    pub fn pin(&self, snapshot_id: u64, snapshot: ReadSnapshot) -> Vec<TxnLockInfo> {
+    pub(in crate::store) fn new(published: Arc<PublishedGroups>) -> Self {
+        let by_id = Mutex::default();
+        Self { published, by_id }
+    }
+
+    /// Adds the current state of `group` to a cross-shard snapshot, which is created if the id is
+    /// new. That state stays readable even if the group is split or removed. Returns the locks on
+    /// its keys.
+    pub fn pin(&self, snapshot_id: u64, group: u32) -> Result<Vec<TxnLockInfo>, StoreError> {
+        let snapshot = self.published.snapshot(group)?;
         let descriptor = snapshot.descriptor();
         let locks = descriptor.txn_locks.prepared_infos();
         let key_range = &descriptor.key_range;
@@ -34,9 +46,11 @@ impl CrossShardSnapshots {
             .entry(snapshot_id)
             .or_default()
             .insert(position, snapshot);
-        locks
+        Ok(locks)
     }
 
+    /// Makes the snapshot's part of `group` show the writes in `chunk`, a result of
+    /// `pinned_write_set`. The chunks of a lock must be passed in order.
     pub fn resolve_lock(
         &self,
         snapshot_id: u64,
@@ -51,13 +65,18 @@ impl CrossShardSnapshots {
             .ok_or(StoreError::SnapshotLost)
     }
 
+    /// Releases a cross-shard snapshot. Unknown ids are ignored.
     pub fn close(&self, snapshot_id: u64) {
         self.by_id.lock().remove(&snapshot_id);
     }
 
     /// Returns the only part of the snapshot that can contain `key`: the last one that starts at or
     /// before it. The caller must still check that `key` is before the end of that part's range.
-    pub fn part_for_key(&self, snapshot_id: u64, key: &[u8]) -> Option<ReadSnapshot> {
+    pub(in crate::store) fn part_for_key(
+        &self,
+        snapshot_id: u64,
+        key: &[u8],
+    ) -> Option<ReadSnapshot> {
         let by_id = self.by_id.lock();
         let (_, snapshot) = by_id
             .get(&snapshot_id)?
@@ -66,7 +85,7 @@ impl CrossShardSnapshots {
         Some(snapshot.clone())
     }
 
-    pub fn part_for_group(&self, snapshot_id: u64, group: u32) -> Option<ReadSnapshot> {
+    fn part_for_group(&self, snapshot_id: u64, group: u32) -> Option<ReadSnapshot> {
         let by_id = self.by_id.lock();
         let mut snapshots = by_id.get(&snapshot_id)?.values();
         snapshots
@@ -76,7 +95,7 @@ impl CrossShardSnapshots {
 
     /// Returns the cross-shard snapshot (a pinned view of several shards) that the request
     /// specifies, or else `current`.
-    pub fn select<'v>(
+    pub(super) fn select<'v>(
         &self,
         request: &ReadRequest<'_>,
         current: &'v ReadSnapshot,
@@ -90,7 +109,29 @@ impl CrossShardSnapshots {
         snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
-    pub fn len(&self) -> usize {
+    pub(in crate::store) fn len(&self) -> usize {
         self.by_id.lock().len()
+    }
+
+    /// Returns one chunk of a lock's write set, as the snapshot's part of `coordinator` has it.
+    pub fn pinned_write_set(
+        &self,
+        snapshot_id: u64,
+        coordinator: u32,
+        lock_id: &[u8],
+        chunk_index: usize,
+    ) -> Result<Vec<u8>, StoreError> {
+        let lock_id = lock_id.try_into().map_err(|_| StoreError::SnapshotLost)?;
+        let snapshot = self.part_for_group(snapshot_id, coordinator);
+        let snapshot = snapshot.ok_or(StoreError::SnapshotLost)?;
+        let txn_locks = &snapshot.descriptor().txn_locks;
+        Ok(txn_locks
+            .write_set_chunk(LockId(lock_id), chunk_index as u64)
+            .encode())
+    }
+
+    /// Starts an export of the snapshot's part of `group`, if this node holds it.
+    pub fn export(&self, snapshot_id: u64, group: u32) -> Option<Export> {
+        self.part_for_group(snapshot_id, group).map(Export::new)
     }
 }

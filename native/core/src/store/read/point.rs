@@ -7,10 +7,13 @@
 //!
 //! TTLs are checked against the time of the last applied log entry.
 
+use std::sync::Arc;
+
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
 
+use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::row_cache::RowCache;
-use crate::command::ReadRequest;
+use crate::command::{ReadRequest, parse_read};
 use crate::store::db::keys::{PREFIX_BYTES, data_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ReadResultWriter, WrittenEntry};
@@ -30,16 +33,7 @@ const LARGE_VALUE_BYTES: usize = 4 * 1024;
 /// and the client requests them again.
 const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The storage tiers that a read may access.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadTier {
-    /// Only memtables and caches. This does no I/O, so it is safe on the Node.js event loop thread.
-    Memory,
-    /// Memory and disk.
-    All,
-}
-
-/// The result of `Store::get_cached`.
+/// The result of `PointReader::get_cached`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CachedRead {
     Found,
@@ -47,75 +41,122 @@ pub enum CachedRead {
     NotInMemory,
 }
 
-/// Implements `Store::get_cached`.
-pub(in crate::store) fn get_cached(
-    published: &PublishedGroups,
-    row_cache: &RowCache,
-    group: u32,
-    key: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<CachedRead, StoreError> {
-    if let Some(found) = get_from_row_cache(published, row_cache, group, key, out)? {
-        return Ok(found);
-    }
-    // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
-    let Some(snapshot) = published
-        .snapshot(group)
-        .ok()
-        .filter(|snapshot| is_readable(snapshot.descriptor(), key))
-    else {
-        return Ok(CachedRead::NotInMemory);
-    };
-    let key = stored_key(snapshot.descriptor(), key);
-    let db = &snapshot.database().db;
-    let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
-    else {
-        return Ok(CachedRead::NotInMemory);
-    };
-    if let (Some(row), Some(mut cache)) = (&row, row_cache.try_lock()) {
-        let hash = row_cache.hash(&key);
-        cache.insert(&key, hash, snapshot.sequence_number(), row);
-    }
-    append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
+pub struct PointReader {
+    pub(in crate::store) published: Arc<PublishedGroups>,
+    pub(in crate::store) row_cache: Arc<RowCache>,
+    pub(in crate::store) cross_shard: Arc<CrossShardSnapshots>,
 }
 
-/// Reads `key` from the row cache. Returns `None` on a miss.
-///
-/// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
-/// RocksDB's mutex twice.
-/// Claim:   the value is the one that a read snapshot created at this moment would see.
-/// Why:     `published` is the group state that readers see. Holding its lock keeps a new write
-///          from starting, and the code checks that none is in progress. A snapshot would
-///          therefore have this group state and RocksDB's latest sequence number. That number
-///          is all that the row cache needs from a snapshot.
-/// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
-fn get_from_row_cache(
-    published: &PublishedGroups,
-    row_cache: &RowCache,
-    group: u32,
-    key: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<Option<CachedRead>, StoreError> {
-    let (key, clock, sequence) = {
-        let groups = published.lock();
-        let state = groups.group_with_state(group);
-        let state = state.filter(|state| is_readable(&state.descriptor, key));
-        let Some(state) = state.filter(|_| groups.pending_write.is_none()) else {
+impl PointReader {
+    /// Handles an encoded `ReadBatch` and appends a `ReadResult` to `out`. May read from disk.
+    /// Values that would exceed the size limit of a response are omitted and flagged.
+    ///
+    /// Fails with `InvalidRequest` if the batch is malformed, and with `WrongShard` if another
+    /// group serves its keys.
+    pub fn read(
+        &self,
+        snapshot: &ReadSnapshot,
+        batch: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let request = parse_read(batch)?;
+        let snapshot = &*self.cross_shard.select(&request, snapshot)?;
+        let start = out.len();
+        read_from_disk(snapshot, &self.row_cache, &request, out)
+            .inspect_err(|_| out.truncate(start))
+    }
+
+    /// Like `read`, but does no I/O. Returns false and appends nothing if a key is not cached, or
+    /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
+    /// read does not complete.
+    pub fn read_cached_within(
+        &self,
+        snapshot: &ReadSnapshot,
+        batch: &[u8],
+        budget_bytes: &mut usize,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, StoreError> {
+        let request = parse_read(batch)?;
+        let snapshot = &*self.cross_shard.select(&request, snapshot)?;
+        let start = out.len();
+        let result = read_from_memory(snapshot, &self.row_cache, &request, budget_bytes, out);
+        if !matches!(result, Ok(true)) {
+            out.truncate(start);
+        }
+        result
+    }
+
+    /// Appends the current value of `key` to `out`, reading only from memory. `NotInMemory` tells
+    /// the caller to fall back to `read`. It is returned if the key is not cached, is not served by
+    /// this group, or is locked by a transaction.
+    pub fn get_cached(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<CachedRead, StoreError> {
+        if let Some(found) = self.get_from_row_cache(group, key, out)? {
+            return Ok(found);
+        }
+        // The row cache missed, so take a new snapshot and try RocksDB's memtables and block cache.
+        let Some(snapshot) = self
+            .published
+            .snapshot(group)
+            .ok()
+            .filter(|snapshot| is_readable(snapshot.descriptor(), key))
+        else {
+            return Ok(CachedRead::NotInMemory);
+        };
+        let key = stored_key(snapshot.descriptor(), key);
+        let db = &snapshot.database().db;
+        let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
+        else {
+            return Ok(CachedRead::NotInMemory);
+        };
+        if let (Some(row), Some(mut cache)) = (&row, self.row_cache.try_lock()) {
+            let hash = self.row_cache.hash(&key);
+            cache.insert(&key, hash, snapshot.sequence_number(), row);
+        }
+        append_cached_value(row.as_deref(), snapshot.applied().clock(), out)
+    }
+
+    /// Reads `key` from the row cache. Returns `None` on a miss.
+    ///
+    /// SAFETY: this reads without a RocksDB snapshot, because creating and releasing one takes
+    /// RocksDB's mutex twice.
+    /// Claim:   the value is the one that a read snapshot created at this moment would see.
+    /// Why:     `published` is the group state that readers see. Holding its lock keeps a new write
+    ///          from starting, and the code checks that none is in progress. A snapshot would
+    ///          therefore have this group state and RocksDB's latest sequence number. That number
+    ///          is all that the row cache needs from a snapshot.
+    /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
+    fn get_from_row_cache(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<CachedRead>, StoreError> {
+        let (key, clock, sequence) = {
+            let groups = self.published.lock();
+            let state = groups.group_with_state(group);
+            let state = state.filter(|state| is_readable(&state.descriptor, key));
+            let Some(state) = state.filter(|_| groups.pending_write.is_none()) else {
+                return Ok(None);
+            };
+            let sequence = self.published.latest_sequence_number();
+            (
+                stored_key(&state.descriptor, key),
+                state.applied.clock(),
+                sequence,
+            )
+        };
+        let Some(cache) = self.row_cache.try_lock() else {
             return Ok(None);
         };
-        let sequence = published.latest_sequence_number();
-        (
-            stored_key(&state.descriptor, key),
-            state.applied.clock(),
-            sequence,
-        )
-    };
-    let Some(cache) = row_cache.try_lock() else {
-        return Ok(None);
-    };
-    let row = cache.find(&key, row_cache.hash(&key), sequence);
-    row.map(|row| append_cached_value(Some(row), clock, out))
-        .transpose()
+        let row = cache.find(&key, self.row_cache.hash(&key), sequence);
+        row.map(|row| append_cached_value(Some(row), clock, out))
+            .transpose()
+    }
 }
 
 fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
@@ -144,7 +185,7 @@ type GetResult<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
 /// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
 /// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
 /// access the disk.
-pub(in crate::store) fn read_from_memory(
+fn read_from_memory(
     snapshot: &ReadSnapshot,
     row_cache: &RowCache,
     request: &ReadRequest<'_>,
@@ -214,7 +255,7 @@ fn try_spend(budget_bytes: &mut usize, bytes: usize) -> bool {
     fits
 }
 
-pub(in crate::store) fn read_from_disk(
+fn read_from_disk(
     snapshot: &ReadSnapshot,
     row_cache: &RowCache,
     request: &ReadRequest<'_>,

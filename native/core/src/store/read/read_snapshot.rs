@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rocksdb::{DBPinnableSlice, DBRawIterator, ReadOptions, Snapshot};
+use rocksdb::{DBPinnableSlice, ReadOptions, Snapshot};
 
 use super::rows::{PendingRows, Rows};
 use crate::command::ReadRequest;
@@ -179,13 +179,9 @@ impl ReadSnapshot {
             .get(&[&prefix[..], key].concat(), self.disk_options())
     }
 
-    /// Returns an iterator over a range of rows. The caller must seek it first.
-    pub(in crate::store) fn iterator(&self, (from, end): RowRange) -> DBRawIterator<'_> {
-        let mut options = ReadOptions::default();
-        options.set_snapshot(self.rocksdb_snapshot());
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(end);
-        self.database().db.raw_iterator_opt(options)
+    /// Like `rows`, in ascending order and with the default options.
+    pub(in crate::store) fn iterator(&self, range: RowRange) -> Rows<'_> {
+        self.rows(range, ReadOptions::default(), /* reverse */ false)
     }
 
     /// Returns the rows of a range as clients see them, which includes any pending rows. The range
@@ -198,15 +194,11 @@ impl ReadSnapshot {
     ) -> Rows<'_> {
         let pending = self.pending_rows.as_ref();
         let pending = pending.map(|rows| rows.range(from.clone()..end.clone()));
-        options.set_snapshot(self.rocksdb_snapshot());
+        options.set_snapshot(&self.inner.snapshot.snapshot);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
         let stored = self.database().db.raw_iterator_opt(options);
         Rows::new(stored, pending.unwrap_or_default(), reverse)
-    }
-
-    pub(in crate::store) fn rocksdb_snapshot(&self) -> &Snapshot<'_> {
-        &self.inner.snapshot.snapshot
     }
 
     pub(in crate::store) fn database(&self) -> &Database {

@@ -3,6 +3,8 @@
 //! all its pages show the same point in time. A `ReadSnapshot` is a RocksDB snapshot together with
 //! the shard's metadata at that time.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 
@@ -10,13 +12,13 @@ use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::read_snapshot::ReadSnapshot;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::command::{ParsedScan, parse_scan};
+use crate::command::{ParsedScan, parse_changes, parse_scan};
 use crate::store::StoreError;
-use crate::store::apply::users::users_page;
-use crate::store::db::keys::{PREFIX_BYTES, USERS_KEY, data_row_range_between};
+use crate::store::db::keys::{PREFIX_BYTES, USERS_KEY, data_row_range_between, group_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter};
 use crate::store::shard::published::PublishedGroups;
+use crate::store::watch::pages::read_change_page;
 
 /// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
 const UNPINNED: u64 = 0;
@@ -27,52 +29,144 @@ const NO_ID: u64 = 0;
 /// Makes `blocks_range` consider every lock, whenever it was taken.
 const ANY_REVISION: u64 = u64::MAX;
 
-/// Implements `Store::scan`.
-pub(in crate::store) fn scan(
-    published: &PublishedGroups,
-    pinned: &Mutex<ScanSnapshots>,
-    cross_shard: &CrossShardSnapshots,
-    group: u32,
-    request: &[u8],
-    now_ms: u64,
-    out: &mut Vec<u8>,
-) -> Result<(), StoreError> {
-    let scan_request = parse_scan(request)?;
-    let (snapshot, id) = match scan_request.snapshot {
-        UNPINNED => {
-            let snapshot = published.snapshot(group)?;
-            (snapshot, NO_ID)
+/// The limits of one `measure_live_bytes` call, which keep it to a few milliseconds.
+const ROWS_MAX: usize = 16 * 1024;
+const BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// Reads ranges of keys, and of the change log, one page at a time.
+pub struct Scanner {
+    pub(in crate::store) published: Arc<PublishedGroups>,
+    pub(in crate::store) pinned: Mutex<ScanSnapshots>,
+    pub(in crate::store) cross_shard: Arc<CrossShardSnapshots>,
+}
+
+impl Scanner {
+    /// Handles a `ScanRequest` and appends a `ScanPage` to `out`. May read from disk.
+    ///
+    /// `now_ms` comes from any monotonic clock, and is used to expire idle snapshots. A pinned
+    /// snapshot is released after its last page.
+    ///
+    /// Fails with `SnapshotLost` if the snapshot was released or belongs to another group, and with
+    /// `TooManySnapshots` if no more can be pinned. Fails with `WrongShard` if the group does not
+    /// serve the whole range, or has no state on this node.
+    pub fn scan(
+        &self,
+        group: u32,
+        request: &[u8],
+        now_ms: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let scan_request = parse_scan(request)?;
+        let (snapshot, id) = match scan_request.snapshot {
+            UNPINNED => (self.published.snapshot(group)?, NO_ID),
+            PIN => {
+                let snapshot = self.published.snapshot(group)?;
+                let id = self.pinned.lock().pin(snapshot.clone(), now_ms)?;
+                (snapshot, id)
+            }
+            // Any other value is the id of an open snapshot: either a view of several shards that
+            // the client opened separately, or the snapshot that this scan's first page pinned.
+            id => match self.cross_shard.part_for_key(id, scan_request.first) {
+                Some(snapshot) => (snapshot, id),
+                None => (self.pinned.lock().get(id, group, now_ms)?, id),
+            },
+        };
+        let page = read_page(&snapshot, &scan_request);
+        let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
+        // Release the snapshot after its last page. Also release it if its first page failed,
+        // because the client never learns the id. A view of several shards stays open, because
+        // `release` does not know its id.
+        if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
+            self.pinned.lock().release(id);
         }
-        PIN => {
-            let snapshot = published.snapshot(group)?;
-            let id = pinned.lock().pin(snapshot.clone(), now_ms)?;
-            (snapshot, id)
-        }
-        // Any other value is the id of an open snapshot: either a view of several shards that
-        // the client opened separately, or the snapshot that this scan's first page pinned.
-        id => match cross_shard.part_for_key(id, scan_request.first) {
-            Some(snapshot) => (snapshot, id),
-            None => (pinned.lock().get(id, group, now_ms)?, id),
-        },
-    };
-    let page = read_page(&snapshot, &scan_request);
-    let has_more = page.as_ref().is_ok_and(|(_, has_more)| *has_more);
-    // Release the snapshot after its last page. Also release it if its first page failed,
-    // because the client never learns the id. A view of several shards stays open, because
-    // `release` does not know its id.
-    if id != NO_ID && !has_more && (page.is_ok() || scan_request.snapshot == PIN) {
-        pinned.lock().release(id);
+        let (page, has_more) = page?;
+        page.finish(
+            out,
+            ScanPageHeader {
+                revision: snapshot.revision(),
+                has_more,
+                snapshot_id: if has_more { id } else { NO_ID },
+            },
+        );
+        Ok(())
     }
-    let (page, has_more) = page?;
-    page.finish(
-        out,
-        ScanPageHeader {
-            revision: snapshot.revision(),
-            has_more,
-            snapshot_id: if has_more { id } else { NO_ID },
-        },
-    );
-    Ok(())
+
+    /// Releases a pinned read snapshot. Unknown ids are ignored.
+    pub fn close_scan_snapshot(&self, id: u64) {
+        self.pinned.lock().release(id);
+    }
+
+    /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
+    pub fn expire_scan_snapshots(&self, now_ms: u64) {
+        self.pinned.lock().expire(now_ms);
+    }
+
+    pub(in crate::store) fn open_snapshot_count(&self) -> usize {
+        self.pinned.lock().len() + self.cross_shard.len()
+    }
+
+    /// Handles a `ChangeRequest` and appends a `ChangePage` to `out`. May read from disk. The page
+    /// is empty if this replica has not reached the requested position.
+    ///
+    /// Fails with `HistoryLost` if the position is too old or invalid, and with `WrongShard` if the
+    /// group has no state on this node.
+    pub fn changes(&self, group: u32, request: &[u8], out: &mut Vec<u8>) -> Result<(), StoreError> {
+        let request = parse_changes(request)?;
+        read_change_page(&self.published.snapshot(group)?, request, out)
+    }
+
+    /// Scans the keys of the shard with id `group`, starting at the key `first`. Stops once it has
+    /// seen `target_bytes` of live (unexpired) keys and values, or reaches `ROWS_MAX` or
+    /// `BYTES_MAX`. May read from disk.
+    /// RocksDB's own estimate would also count deleted, overwritten and expired rows.
+    ///
+    /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
+    /// scanned. The caller continues after that key, or splits the shard there once it has counted
+    /// enough bytes. Appends nothing if there are no keys, or if `first` is outside the shard.
+    pub fn measure_live_bytes(
+        &self,
+        group: u32,
+        first: &[u8],
+        target_bytes: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let snapshot = self.published.snapshot(group)?;
+        // The descriptor has the shard's key range, and the keyspace (RocksDB key prefix) of its
+        // data.
+        let descriptor = snapshot.descriptor();
+        if !descriptor.key_range.contains(first) {
+            return Ok(());
+        }
+        let keyspace = descriptor.data_keyspace.id();
+        let range = data_row_range_between(keyspace, first, &descriptor.key_range.end);
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        let mut rows = snapshot.rows(range, options, /* reverse */ false);
+        let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
+        // Expiry is judged by the timestamp of the last applied log entry.
+        let now = snapshot.applied().clock();
+        for _ in 0..ROWS_MAX {
+            let Some((key, raw_value)) = rows.item() else {
+                break;
+            };
+            // Without its prefix, the RocksDB key is the client's key.
+            key[PREFIX_BYTES..].clone_into(&mut last_key);
+            if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
+                live_bytes += last_key.len() + stored.bytes.len();
+            }
+            scanned_bytes += key.len() + raw_value.len();
+            if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
+                break;
+            }
+            rows.advance();
+        }
+        rows.status()?;
+        if scanned_bytes > 0 {
+            out.extend_from_slice(&(live_bytes as u32).to_le_bytes());
+            out.extend_from_slice(&last_key);
+        }
+        Ok(())
+    }
 }
 
 /// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,
@@ -153,4 +247,18 @@ fn read_page(
     entries.status()?;
     check_unlocked(scan_request.first, scan_request.end)?;
     Ok((page, false))
+}
+
+/// Answers a scan that explicitly asks for the users row. The page is empty if there is no row.
+fn users_page(snapshot: &ReadSnapshot, keys_only: bool) -> Result<ScanPageWriter, StoreError> {
+    let mut page = ScanPageWriter::default();
+    if let Some(row) = snapshot.get(
+        &group_prefix(snapshot.descriptor().group_keyspace.id()),
+        USERS_KEY,
+    )? {
+        let stored = StoredValue::parse(&row)?;
+        let value = if keys_only { &[] } else { stored.bytes };
+        page.push(USERS_KEY, stored.revision, value);
+    }
+    Ok(page)
 }

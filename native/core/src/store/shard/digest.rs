@@ -33,7 +33,7 @@ const ROW_COST_BYTES: usize = 128;
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
-/// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
+/// The last result of `Digests::digest`. It is valid while RocksDB's sequence number, which every
 /// write advances, equals `sequence`. A flush also drops it, so that the next digest checks the
 /// rows as they are on disk.
 struct CachedDigest {
@@ -97,28 +97,45 @@ impl IncrementalDigest {
     }
 }
 
-#[derive(Default)]
-pub(in crate::store) struct Digests {
+pub struct Digests {
+    published: Arc<PublishedGroups>,
     cached: Mutex<Option<CachedDigest>>,
     /// The digests that consistency checks are computing, by group.
     started: Mutex<FxHashMap<u32, IncrementalDigest>>,
 }
 
 impl Digests {
-    pub fn digest(
-        &self,
-        published: &PublishedGroups,
-        group: u32,
-    ) -> Result<(AppliedPosition, String), StoreError> {
-        // Read the sequence number before `compute_digest` takes its RocksDB snapshot. A write in
+    pub(in crate::store) fn new(published: Arc<PublishedGroups>) -> Digests {
+        Digests {
+            published,
+            cached: Mutex::default(),
+            started: Mutex::default(),
+        }
+    }
+
+    /// Returns the group's applied position and a digest of 24 hexadecimal digits, which is equal
+    /// on all replicas at that position. Without a valid `CachedDigest`, this reads every row of
+    /// the group, possibly from disk. Log entries whose effects are not yet written to RocksDB are
+    /// not included. A group without state on this node yields the default position and an empty
+    /// string.
+    pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
+        // Read the sequence number before taking the RocksDB snapshot. A write in
         // between then only causes a later cache miss, not a wrong result.
-        let sequence = published.latest_sequence_number();
+        let sequence = self.published.latest_sequence_number();
         if let Some(cached) = &*self.cached.lock()
             && (cached.group, cached.sequence) == (group, sequence)
         {
             return Ok((cached.applied, cached.digest.clone()));
         }
-        let (applied, digest) = compute_digest(published, group)?;
+        let Ok(export) = self.published.snapshot(group).map(Export::new) else {
+            return Ok(Default::default());
+        };
+        let (applied, steps) = (export.applied(), IncrementalDigest::new(export));
+        let digest = loop {
+            if let Some(digest) = steps.advance()? {
+                break digest;
+            }
+        };
         *self.cached.lock() = Some(CachedDigest {
             group,
             sequence,
@@ -128,7 +145,13 @@ impl Digests {
         Ok((applied, digest))
     }
 
-    pub fn start(&self, group: u32, export: Export) -> u64 {
+    /// Starts a digest of the group's applied state, which replaces any earlier one of the group.
+    /// Later writes do not affect it. Returns the applied index that it describes, or 0 if the
+    /// group has no state on this node. Does no I/O.
+    pub fn start(&self, group: u32) -> u64 {
+        let Ok(export) = self.published.snapshot(group).map(Export::new) else {
+            return 0;
+        };
         let index = export.applied().index;
         let digest = IncrementalDigest::new(export);
         self.started.lock().insert(group, digest);
@@ -139,26 +162,12 @@ impl Digests {
         self.started.lock().get(&group).cloned()
     }
 
+    /// Releases the RocksDB snapshot of the group's digest, if one was started.
     pub fn stop(&self, group: u32) {
         self.started.lock().remove(&group);
     }
 
-    pub fn clear_cache(&self) {
+    pub(in crate::store) fn clear_cache(&self) {
         *self.cached.lock() = None;
-    }
-}
-
-fn compute_digest(
-    published: &PublishedGroups,
-    group: u32,
-) -> Result<(AppliedPosition, String), StoreError> {
-    let Ok(export) = published.snapshot(group).map(Export::new) else {
-        return Ok((AppliedPosition::default(), String::new()));
-    };
-    let (applied, digest) = (export.applied(), IncrementalDigest::new(export));
-    loop {
-        if let Some(digest) = digest.advance()? {
-            return Ok((applied, digest));
-        }
     }
 }

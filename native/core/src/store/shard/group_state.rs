@@ -4,6 +4,7 @@
 use rocksdb::DB;
 
 use super::descriptor::RangeDescriptor;
+use crate::bytes::{u32_at, u64_at};
 use crate::store::db::database::read_metadata_rows;
 use crate::store::db::keys::{parse_state_key, parse_tombstone_key, state_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -61,13 +62,6 @@ impl GroupState {
     pub fn decode(value: &[u8]) -> Result<GroupState, StoreError> {
         let corrupted = || StoreError::corrupted("a group state row is malformed");
         let (fixed, keys) = value.split_at_checked(FIXED_BYTES).ok_or_else(corrupted)?;
-        let u32_at = |offset: usize| {
-            u32::from_le_bytes(
-                fixed[offset..offset + 4]
-                    .try_into()
-                    .expect("the slice has 4 bytes"),
-            )
-        };
         let u16_at =
             |offset: usize| usize::from(u16::from_le_bytes([fixed[offset], fixed[offset + 1]]));
         let (start, end) = keys.split_at_checked(u16_at(10)).ok_or_else(corrupted)?;
@@ -75,8 +69,8 @@ impl GroupState {
             return Err(corrupted());
         }
         Ok(GroupState {
-            data_keyspace: u32_at(1),
-            group_keyspace: u32_at(5),
+            data_keyspace: u32_at(fixed, 1),
+            group_keyspace: u32_at(fixed, 5),
             key_range: KeyRange {
                 start: start.to_vec(),
                 end: end.to_vec(),
@@ -106,22 +100,15 @@ pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 64] {
 }
 
 fn decode_applied(value: &[u8]) -> AppliedPosition {
-    let u64_at = |offset: usize| {
-        u64::from_le_bytes(
-            value[offset..offset + 8]
-                .try_into()
-                .expect("the slice has 8 bytes"),
-        )
-    };
     AppliedPosition {
-        index: u64_at(0),
-        term: u64_at(8),
-        time: u64_at(16),
+        index: u64_at(value, 0),
+        term: u64_at(value, 8),
+        time: u64_at(value, 16),
         real_time: RealTime {
-            downtime: u64_at(48),
-            unix_time: u64_at(56),
+            downtime: u64_at(value, 48),
+            unix_time: u64_at(value, 56),
         },
-        revision: u64_at(24),
+        revision: u64_at(value, 24),
         cluster_id: value[32..48].try_into().expect("16 bytes"),
     }
 }

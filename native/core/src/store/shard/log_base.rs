@@ -9,6 +9,7 @@
 //! ```
 //! Numbers are little-endian.
 
+use crate::bytes::u64_at;
 use crate::store::AppliedPosition;
 
 const FORMAT_VERSION: u8 = 1;
@@ -63,19 +64,12 @@ impl LogBase {
     /// Returns `None` if `bytes` is too short or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
-        let u64_at = |offset: usize| {
-            u64::from_le_bytes(
-                fixed[offset..offset + 8]
-                    .try_into()
-                    .expect("the slice has 8 bytes"),
-            )
-        };
         (fixed[0] == FORMAT_VERSION).then(|| LogBase {
-            index: u64_at(1),
-            term: u64_at(9),
-            time: u64_at(17),
-            next_revision: u64_at(25),
-            conf_index: u64_at(33),
+            index: u64_at(fixed, 1),
+            term: u64_at(fixed, 9),
+            time: u64_at(fixed, 17),
+            next_revision: u64_at(fixed, 25),
+            conf_index: u64_at(fixed, 33),
             conf: conf.to_vec(),
         })
     }

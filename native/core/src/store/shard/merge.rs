@@ -11,8 +11,8 @@
 use super::published::PublishedGroups;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_and_timer_row_ranges,
-    data_prefix, log_base_key, state_key, tagged_row_range,
+    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_prefix, log_base_key,
+    state_key, tagged_row_range,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -31,36 +31,6 @@ pub enum Deadlines {
     Remaining,
 }
 
-/// Implements `Store::stage_shard_for_merge`.
-pub(in crate::store) fn stage_shard(
-    database: &Database,
-    published: &PublishedGroups,
-    merged: &StagedState,
-    key_range: &KeyRange,
-    is_meta_group: bool,
-) -> Result<StagedState, StoreError> {
-    let group_keyspace = match is_meta_group {
-        true => merged.group_keyspace.clone(),
-        false => published.lock().keyspaces.allocate(),
-    };
-    let data_keyspace = match key_range.system {
-        // This group has only system keys (cluster metadata), which describe the placement of
-        // the old shards. They are obsolete after the merge, so they go into a scratch
-        // keyspace.
-        true => published.lock().keyspaces.allocate(),
-        false => merged.data_keyspace.clone(),
-    };
-    for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
-        if database.has_rows(&from, &end)? {
-            database.delete_rows(&from, &end)?;
-        }
-    }
-    Ok(StagedState {
-        data_keyspace,
-        group_keyspace,
-    })
-}
-
 /// Each shard measures expiry by its own clocks, and the merged group continues from the latest
 /// of them. This moves the expiry times of a shard's keys and locks to the merged clocks. Only
 /// keys for which `owns_key` is true are changed.
@@ -75,11 +45,10 @@ fn rebase_expiry_times(
     // Find the keys with a TTL through their timer rows, which schedule their expiry.
     let [.., timer_rows] = snapshot.descriptor().row_ranges();
     let mut timers = snapshot.iterator(timer_rows);
-    timers.seek_to_first();
     let mut batch = WriteBatchBuilder::default();
-    while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.valid() {
+    while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.item().is_some() {
         batch.start();
-        while let Some(key) = timers.key().filter(|_| batch.bytes() < BATCH_BYTES) {
+        while let Some((key, _)) = timers.item().filter(|_| batch.bytes() < BATCH_BYTES) {
             let key = &key[PREFIX_BYTES..];
             // Only the value's expiry time is shifted. The timer row is left unchanged, because
             // a timer that fires early is rescheduled.
@@ -103,7 +72,7 @@ fn rebase_expiry_times(
                     },
                 );
             }
-            timers.next();
+            timers.advance();
         }
         database.write(batch.finish(), /* no_slowdown */ false)?;
     }

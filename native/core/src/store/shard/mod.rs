@@ -10,7 +10,5 @@ pub(super) mod log_base;
 pub(super) mod merge;
 pub(super) mod position;
 pub(super) mod published;
-pub(super) mod removal;
 pub(super) mod replace;
-pub(super) mod size;
 pub(super) mod split;

@@ -1,6 +1,6 @@
 //! The *published* state of all Raft groups, which is the state that readers see: each group's key
 //! range and how far it has applied its log. It is updated after each write to RocksDB (see
-//! `apply/writer.rs`). Its mutex, `Store::published`, is held only briefly. A group *has state* on
+//! `store.rs`). Its mutex, `Store::published`, is held only briefly. A group *has state* on
 //! this node once it has applied an entry or installed a snapshot.
 
 use std::sync::Arc;

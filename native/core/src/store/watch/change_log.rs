@@ -17,13 +17,15 @@
 
 use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use crate::generated::command::eraft::command::ChangeHeader;
-use crate::store::StoreError;
+use crate::store::apply::overlay::Overlay;
+use crate::store::apply::results::ResultBuilder;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
     group_prefix,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::{KeyRange, StoreError};
 
 /// The page size as a `u64`, for arithmetic on positions.
 pub(in crate::store) const STORED_PAGE_BYTES: u64 = CHANGE_LOG_PAGE_BYTES as u64;
@@ -329,5 +331,95 @@ impl ChangeLog {
         self.first_change_positions = self.first_change_positions.pop().into_iter().collect();
         self.tail = self.tail[self.tail.len() - (head.end % STORED_PAGE_BYTES) as usize..].to_vec();
         self.last_batched_head = head;
+    }
+}
+
+/// If the changes of one record (Raft log entry) exceed this size, the change log stops recording,
+/// so that every current watch fails instead of silently missing changes. Even a small record can
+/// reach this size, because a command that appends to a value logs the whole new value.
+const RECORD_BYTES_MAX: usize = CHANGE_LOG_BYTES_MAX;
+/// The most bytes per record that are copied into the change log while executing on a thread that
+/// must not block (`ApplyMode::no_slowdown`). Beyond that, execution fails with `Busy` and is
+/// retried on another thread.
+const NON_BLOCKING_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Adds the changes of one record to the change log.
+pub(in crate::store) struct ChangeCapture<'a> {
+    pub change_log: &'a mut ChangeLog,
+    /// The size of the record's writes in the change log so far.
+    pub record_bytes: &'a mut usize,
+    pub log_time: u64,
+    pub no_slowdown: bool,
+    pub cluster_id: [u8; 16],
+    pub group: u32,
+    pub key_range: &'a KeyRange,
+}
+
+impl ChangeCapture<'_> {
+    /// Logs the writes of a finished command. `overlay` lists the writes that are not yet in
+    /// RocksDB, and the command's own begin at index `first_write`.
+    ///
+    /// Does nothing unless a watch has turned recording on. A `system` range holds cluster
+    /// metadata, whose writes are never logged.
+    #[inline]
+    pub fn capture_writes(
+        &mut self,
+        overlay: &Overlay,
+        first_write: usize,
+    ) -> Result<(), StoreError> {
+        if !self.change_log.is_recording() || self.key_range.system {
+            return Ok(());
+        }
+        for write in &overlay.writes()[first_write..] {
+            let (kind, value) = match overlay.value_bytes(write.value) {
+                None => (change::DELETE, &[][..]),
+                // A touch changes only the key's TTL.
+                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..]),
+                Some(value) => (change::PUT, value),
+            };
+            let change = Change {
+                kind,
+                cause: write.cause,
+                revision: write.revision,
+                key: overlay.key(write),
+                value,
+            };
+            *self.record_bytes += change.encoded_len();
+            if self.no_slowdown && *self.record_bytes > NON_BLOCKING_BYTES_MAX {
+                return Err(StoreError::Busy);
+            }
+            match *self.record_bytes <= RECORD_BYTES_MAX {
+                true => self.change_log.push(change, self.log_time),
+                false => self.change_log.stop_recording(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs an event that is not a write, such as a shard split. When a command fails, its writes
+    /// are undone but its events are not, so call this only once the command is certain to succeed.
+    pub fn emit_event(&mut self, kind: u8, revision: u64, key: &[u8], value: &[u8]) {
+        let change = Change {
+            kind,
+            cause: 0, // an ordinary change, not one caused by expiry or the like
+            revision,
+            key,
+            value,
+        };
+        self.change_log.push(change, self.log_time);
+    }
+
+    /// Executes the command that starts a watch. It keeps the change log recording for another
+    /// `CHANGE_LOG_RETENTION_MS`, and tells the client the position (byte offset) in the change log
+    /// from which to read.
+    pub fn push_watch_start_result(&mut self, results: &mut ResultBuilder) {
+        let position = self.change_log.extend_recording(self.log_time);
+        let group = self.group.to_le_bytes();
+        // The client needs the end of the range to find the next shard to watch.
+        let range_end = &self.key_range.end;
+        let shard_info = [&group[..], &self.cluster_id, range_end].concat();
+        // The reply has the format of a key-value entry, with the position in place of the revision
+        // and `shard_info` as the value.
+        results.push_entry(Some((position, &shard_info)));
     }
 }

@@ -34,7 +34,7 @@ const SCAN_BYTES_MAX: usize = 1024 * 1024;
 /// response for `next_unsent_key` and the other fields.
 const CHANGES_BYTES_MAX: usize = REPLY_BYTES_MAX - 2 * KEY_BYTES_MAX;
 
-/// Implements `Store::changes`.
+/// Implements `Scanner::changes`.
 pub(in crate::store) fn read_change_page(
     snapshot: &ReadSnapshot,
     parsed: ParsedChangeRequest<'_>,
@@ -139,7 +139,6 @@ impl ChangePageBuilder<'_> {
             next_unsent_key,
             end,
         ));
-        rows.seek_to_first();
         let mut scanned_bytes = self.changes.len();
         while let Some((key, row)) = rows.item() {
             let key = &key[PREFIX_BYTES..];
@@ -165,7 +164,7 @@ impl ChangePageBuilder<'_> {
                     /* position (none for an initial key) */ 0,
                 );
             }
-            rows.next();
+            rows.advance();
         }
         self.next_unsent_key.clear();
         Ok(rows.status()?)
