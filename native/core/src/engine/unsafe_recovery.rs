@@ -139,9 +139,9 @@ impl Survivor<'_> {
         Ok(old_data_dir)
     }
 
-    /// Lists the shards in key order. Two shards have the same start key if the older one (the lower
-    /// group id) has not applied the split that handed its keys to the newer one. The older one comes
-    /// first, so that the newer one overwrites its data.
+    /// Lists the shards in key order. Two shards have the same start key if the older one (the
+    /// lower group id) has not applied the split that handed its keys to the newer one. The older
+    /// one comes first, so that the newer one overwrites its data.
     fn shards(&self, snapshots: &[SnapshotId]) -> Result<Vec<SurvivingShard>, EngineError> {
         let mut shards = Vec::new();
         for id in snapshots {
@@ -169,9 +169,9 @@ impl Survivor<'_> {
         Ok(shards)
     }
 
-    /// Copies the shard into the new directory's `store` under the same group id, and replays the rest
-    /// of its log. Splits in the log may create further groups in `store`. The keys of all these groups
-    /// go into `merged`, a state that is still under construction (*staged*).
+    /// Copies the shard into the new directory's `store` under the same group id, and replays the
+    /// rest of its log. Splits in the log may create further groups in `store`. The keys of all
+    /// these groups go into `merged`, a state that is still under construction (*staged*).
     fn recover_shard(
         &self,
         store: &Store,

@@ -139,8 +139,8 @@ impl Writer {
         }
     }
 
-    /// The writer's main loop. Submitted writes accumulate in the queue during each fsync and share the
-    /// next fsync, so batching needs no timer.
+    /// The writer's main loop. Submitted writes accumulate in the queue during each fsync and share
+    /// the next fsync, so batching needs no timer.
     pub fn run(&mut self, shared: &SharedState) -> Result<(), WalError> {
         let mut idle_timeout_elapsed = false;
         let mut poller = BusyPoller::new(self.options.busy_poll);
@@ -159,7 +159,8 @@ impl Writer {
                 return Ok(());
             }
             let draining = state.closing.is_some();
-            // Exit, sleep or continue. Each arm yields whether the writer was idle for `IDLE_TIMEOUT`.
+            // Exit, sleep or continue. Each arm yields whether the writer was idle for
+            // `IDLE_TIMEOUT`.
             idle_timeout_elapsed = match outcome {
                 StepOutcome::Progress => false,
                 StepOutcome::Blocked
