@@ -7,9 +7,11 @@
 //!
 //! The `command` module interprets payloads, and the `wal` module stores records.
 //!
-//! May import: nothing of this crate.
+//! May import: `bytes`.
 
 use std::iter::FusedIterator;
+
+use crate::bytes::{u32_at, u64_at};
 
 pub const RECORD_HEADER_BYTES: usize = 56;
 /// Records start and end at multiples of this.
@@ -282,12 +284,4 @@ fn check_version_and_reserved(view: RecordView<'_>) -> Result<RecordView<'_>, Re
         return Err(RecordError::Reserved);
     }
     Ok(view)
-}
-
-fn u32_at(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
-}
-
-fn u64_at(bytes: &[u8], offset: usize) -> u64 {
-    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }

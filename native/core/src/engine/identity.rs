@@ -37,6 +37,7 @@ use super::cause::Cause;
 use super::data_dir::IDENTITY_FILE;
 use super::error::{EngineError, ErrorCode};
 use super::os_error::io_error;
+use crate::bytes::u32_at;
 use crate::sys::{self, FileSystem};
 
 pub const IDENTITY_BYTES: usize = 64;
@@ -212,8 +213,4 @@ impl Identity {
         }
         Ok(())
     }
-}
-
-fn u32_at(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
