@@ -5,6 +5,9 @@
 // already registered its session with the server.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { EraftError } from '../../ts/base/errors.js';
 import { createFixture, track } from './fake-transport.js';
 import { errorSummary, fixtureWithSession } from './outcome-helpers.js';
@@ -41,6 +44,26 @@ test('the queue is limited in bytes, and an aborted write frees its space', asyn
   await clock.runUntilIdle();
   assert.equal(first.state, 'rejected');
   assert.equal(second.state, 'fulfilled');
+});
+
+test('a write that is aborted during an outage is not kept in memory', async () => {
+  const { kv, transport, clock } = createFixture();
+  transport.down(UNAVAILABLE);
+  // A call refers to its promise, so the promise is collected only if the call is.
+  const abortedCall = () => {
+    const controller = new AbortController();
+    const promise = kv.put('k', '', { signal: controller.signal });
+    promise.catch(() => undefined);
+    controller.abort();
+    return new WeakRef(promise);
+  };
+  const first = abortedCall();
+  await clock.runUntilIdle();
+  await setImmediate();
+  setFlagsFromString('--expose-gc');
+  runInNewContext('gc')();
+  assert.equal(first.deref(), undefined);
+  await kv.close();
 });
 
 test('a read is rejected with ERAFT_OVERLOADED while the queue is full', async () => {

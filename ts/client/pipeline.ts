@@ -23,10 +23,10 @@ const SLOW_MS = 500;
 const STALL_MS = 500;
 
 /**
- * The number of idle pipelines to keep. Each costs about 1 KB. Keeping one saves a round trip, because a new write
- * pipeline must first open a session with its shard, which uses sessions to detect retried writes.
+ * The number of idle pipelines to keep, over all lanes. Each costs about 1 KB. Keeping one saves a round trip, because
+ * a new write pipeline must first open a session with its shard, which uses sessions to detect retried writes.
  */
-const IDLE_PIPELINES_MAX = 1_024;
+const IDLE_PIPELINES_MAX = 3 * 1_024;
 
 /**
  * The *lanes* of a shard, each of which has its own pipeline. They provide isolation, not order: a session applies its

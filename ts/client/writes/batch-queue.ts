@@ -48,6 +48,8 @@ export class QueuedBatch implements WriteLocation {
   /** The batch's position in the queue. A requeued batch returns to this position. */
   readonly queuePosition: number;
   calls: WriteCall[] = [];
+  /** The number of pending calls, while the batch is in the queue. */
+  pendingCallCount = 0;
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
   /** The buffer into which new calls are encoded. Undefined once the batch is dequeued and accepts no more calls. */
@@ -70,7 +72,7 @@ export class QueuedBatch implements WriteLocation {
    * outcome is always 'not-applied', because a batch is queued only if no earlier transmission of it can be applied.
    */
   withdraw(call: WriteCall): Outcome {
-    this.#queue.uncountCall(call);
+    this.#queue.withdraw(this, call);
     return 'not-applied';
   }
 
@@ -251,14 +253,28 @@ export class WriteQueue {
 
   #countCall(batch: QueuedBatch, call: WriteCall): void {
     call.location = batch;
+    batch.pendingCallCount++;
     this.#pendingCallCount++;
     this.#backlog.add(call);
   }
 
-  /** Subtracts a call that was withdrawn or dequeued from the counts of this queue and of the backlog. */
-  uncountCall(call: WriteCall): void {
+  #uncountCall(batch: QueuedBatch, call: WriteCall): void {
+    batch.pendingCallCount--;
     this.#pendingCallCount--;
     this.#backlog.remove(call);
+  }
+
+  /**
+   * Stops counting a call, and drops its batch if that has no other pending call. Nothing is dequeued during an outage,
+   * so the writes that time out would otherwise accumulate.
+   */
+  withdraw(batch: QueuedBatch, call: WriteCall): void {
+    this.#uncountCall(batch, call);
+    const index = batch.pendingCallCount === 0 ? this.#batches.indexOf(batch) : -1;
+    if (index === -1) return;
+    this.#batches.splice(index, 1);
+    if (batch.scratch !== undefined) this.#backlog.scratchPool.release(batch.scratch);
+    batch.scratch = undefined;
   }
 
   /** True if the next batch contains a deleteRange command. */
@@ -271,7 +287,7 @@ export class WriteQueue {
     for (let batch = this.#batches.shift(); batch !== undefined; batch = this.#batches.shift()) {
       const frame = batch.seal(this.#backlog.scratchPool);
       if (frame === undefined) continue;
-      for (const call of batch.calls) this.uncountCall(call);
+      for (const call of batch.calls) this.#uncountCall(batch, call);
       return { batch, frame };
     }
     return undefined;
