@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
-import type { ServeOptions } from '../../ts/index.js';
+import { type ServeOptions, Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -36,6 +36,12 @@ storeTest(
     await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
   },
 );
+
+storeTest('serve() judges a public address by the options with which the node was opened', async (_, dir) => {
+  // The node ignores inherited options, so they must not permit the address either.
+  await using store = await Store.open(Object.assign(Object.create({ auth: true, tls: {} }), { dir }));
+  await assert.rejects(store.serve({ listen: '0.0.0.0:0' }), { code: 'ERAFT_CONFIG', message: /insecure/ });
+});
 
 storeTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);

@@ -151,7 +151,7 @@ export class Store extends KeyValueClient {
     const opening: Promise<NodeHandle> = shared
       ? SharedDirectory.open(kvNodeOptions, timeoutMs)
       : KvNode.open(kvNodeOptions).then(localNodeHandle);
-    const protection = { tls: options.tls, auth: options.auth, insecure: options.insecure };
+    const protection = { tls: nodeOptions.tls, auth: nodeOptions.auth, insecure: nodeOptions.insecure };
     const serveDefaults = { advertise, shared, protection, logger: logger ?? SILENT_LOGGER };
     // A standalone node does not keep the process alive, so `keepAliveUntil` does that until the promise settles.
     const store = new Store(await keepAliveUntil(opening), timeoutMs, serveDefaults);
