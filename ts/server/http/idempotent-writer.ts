@@ -91,6 +91,8 @@ export class IdempotentWriter {
   readonly #service: ShardedService;
   readonly #random: Random | undefined;
   readonly #clock: Clock;
+  /** Groups are never deleted, so each needs to be found in the shard map only once. */
+  readonly #knownGroups = new Set([META_GROUP]);
 
   /** `random` generates the session secrets. Tests replace it and `clock` to run deterministically. */
   constructor(service: ShardedService, random?: Random, clock = systemClock({ keepAlive: false })) {
@@ -147,7 +149,9 @@ export class IdempotentWriter {
   }
 
   #isKnownGroup(group: number): boolean {
-    return group === META_GROUP || this.#service.shardMap.shards.some((shard) => shard.group === group);
+    if (!this.#knownGroups.has(group))
+      for (const shard of this.#service.shardMap.shards) this.#knownGroups.add(shard.group);
+    return this.#knownGroups.has(group);
   }
 
   /**
