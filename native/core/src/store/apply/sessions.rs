@@ -509,6 +509,7 @@ impl Sessions {
         let prefix = group_prefix(keyspace);
         let mut staged = std::mem::take(&mut self.staged);
         self.by_id = KeyedHashMap::default();
+        self.undo_log = UndoLog::default();
         self.eviction_cursor = 0;
         staged.sort_unstable_by_key(|session| session.id);
         for session in &staged {
