@@ -86,9 +86,8 @@ export class EventLoop {
       const submittedWork = service.afterApply();
       if (!this.#hasMoreWork(submittedWork)) break;
     }
-    // The damage may have erased shard replicas, which must not be created again. So `persisting`, the last phase of
-    // log repair, waits for their tombstones. `tombstoneFirstShardIfLost` starts writing these, and returns true once
-    // they are durable.
+    // A node whose meta log was damaged fetches it again (membership/repair.ts). Replaying that log could recreate a
+    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is durable.
     const canFinishRepair =
       metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);

@@ -140,7 +140,8 @@ export class WriteRouter {
       return true;
     }
     if (route === undefined || shards.some((shard) => this.#hasEarlierPlainWrite(shard, call.order))) {
-      // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards.
+      // Whatever its route will be, the write cannot finish before the earlier plain writes to its shards. `admit`
+      // enqueues nothing, but throws if their pipeline is stalled while the client's queue is half full.
       for (const { group } of shards) this.#pipelines.find(group, LANE.plain)?.admit(isQueueHalfFull);
       this.#dependencies.recordWaiting(write, obstacle ?? 'responses');
       return false;
@@ -156,12 +157,14 @@ export class WriteRouter {
   #chooseRoute(write: LocatedWrite): Route | undefined {
     const { call, commands, shards, coordinator } = write;
     const kind = commands[0]?.kind ?? 0;
-    // The key of a watch's start only selects the shard. If it waited, writes to the watch's other keys would overtake
-    // it.
+    // `retainChanges` starts a watch, and its key only selects the shard. If it waited, later writes could overtake it,
+    // and the watch would miss them.
     if (this.#shardMap.onlyShard !== undefined || (kind === COMMAND.retainChanges && !call.isBlocked))
       return { lane: LANE.plain, shard: coordinator };
     const earlier = this.#dependencies.pipelineOfEarlierWrites(write);
     if (earlier === 'wait') return undefined;
+    // A shard whose keys recently could not be locked is *isolated*: it coordinates the writes that involve it, so that
+    // they delay only each other.
     const isolatedShard = this.#shardMap.findIsolated(shards, this.#turn.now());
     const shard = isolatedShard ?? coordinator;
     const lane = preferredLane(write);
@@ -223,6 +226,7 @@ export class WriteRouter {
 }
 
 function preferredLane({ call, commands, shards }: LocatedWrite): Lane {
+  // A write is *blocked* if a node has refused it because a transaction has long held a lock on one of its keys.
   if (call.isBlocked) return CROSS_SHARD_KINDS.has(commands[0]?.kind ?? 0) ? LANE.blocked : LANE.detached;
   return shards.length > 1 ? LANE.crossShard : LANE.plain;
 }

@@ -6,7 +6,8 @@
 // 3. Validate: resume writes, and check that the log has not grown and the leader has not changed.
 // 4. Resolve: add the writes of cross-shard transactions that were committed, but had not reached their locked keys.
 //
-// No step waits for a transaction or aborts one, so a snapshot takes a bounded number of round trips.
+// Steps 3 and 4 both run in the phase `validating`. No step waits for a transaction or aborts one, so a snapshot
+// takes a bounded number of round trips.
 //
 // This file is the state machine of one attempt, and does no I/O. coordinator.ts performs its effects, and
 // participant-state.ts is the other side. handler.ts tracks which client holds which snapshot.
@@ -49,6 +50,7 @@ export type CoordinatorEffect = Readonly<
   | { type: 'resolve'; lock: ShardLock; from: number; to: number }
   /** The pause of writes is ending, so the cooldown before the next one begins. */
   | { type: 'startCooldown' }
+  /** The number of nodes that have recently coordinated snapshots, by which the cooldown is multiplied. */
   | { type: 'setCoordinatorCount'; count: number }
   | { type: 'drop'; nodes: readonly number[] }
 >;

@@ -3,7 +3,8 @@
 // participants. Each *step* is a command in the log of one shard:
 //
 // 1. Prepare: a participant locks its keys and returns their values, the read set.
-// 2. Import: the coordinator writes the read set into its own log, followed by the transaction.
+// 2. Import: the coordinator writes the read set into its own log, followed by the transaction. The transaction commits
+//    at that position in the log, and the client's response does not wait for steps 4 and 5.
 // 3. Decide: the coordinator produces the changes to the locked keys, the write set. It is empty after an abort.
 // 4. Resolve: the participant applies the write set and unlocks the keys.
 // 5. Forget: the coordinator deletes its record of the lock.
@@ -31,7 +32,7 @@ interface StepOutput {
 
 /**
  * `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied.
- * `queueMoving` refuses a lock request that only ran out of time while older transactions took their turns.
+ * `queueMoving` is a refusal too: a lock request timed out while its queue was advancing, so it needs no backoff.
  */
 export type StepResult = StepOutput | 'refused' | 'unknown' | 'queueMoving';
 
@@ -99,8 +100,9 @@ interface ShardKeys {
 //          step or causes the read set to be dropped.
 // Tested:  test/kv/txn-protocol.test.ts, test/scenarios/shards/transactions.test.ts
 /**
- * One attempt to lock a transaction's keys and propose it. It queues in all shards at once. If an older request needs
- * one of its locks, it is *wounded*: it releases its keys in that shard and queues for them again (see lock-queue.ts).
+ * One attempt to lock the keys of the queued transactions, and propose them together. It queues in all shards at once.
+ * If an older request needs one of its locks, it is *wounded*: it releases its keys in that shard and queues for them
+ * again (see lock-queue.ts).
  */
 export class LockAttempt {
   #state: 'locking' | 'proposed' | 'failed' = 'locking';

@@ -28,7 +28,7 @@ use crate::store::expiry::clock::ExpiryClock;
 const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
 
 /// The most bytes that a coordinator imports for one attempt at a transaction
-/// (ts/kv/txn/lock-attempt.ts). A command that needs more fails with `OVER_LIMIT`, because a retry
+/// (ts/kv/txn/protocol.ts). A command that needs more fails with `OVER_LIMIT`, because a retry
 /// could not succeed.
 const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
 

@@ -28,7 +28,7 @@
 //!          coordinator's log, like any other batch.
 //! Assumes: a lock is never imported after its decide. (Deciding a lock that was not imported
 //!          aborts the transaction and releases the keys.) A lock is forgotten only after all its
-//!          keys are resolved. See ts/kv/txn/lock-attempt.ts and ts/kv/txn/resolve.ts.
+//!          keys are resolved. See ts/kv/txn/protocol.ts.
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
 pub(super) mod coordinator;
