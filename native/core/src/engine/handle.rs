@@ -730,8 +730,7 @@ impl EngineHandle {
 
     /// Returns the group's most recently completed snapshot.
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
-        let latest = self.with_core(|core| Ok(core.snapshots.latest(group)))?;
-        Ok(latest.as_deref().map(SnapshotInfo::from_reader))
+        self.with_core(|core| Ok(core.snapshots.latest_info(group)))
     }
 
     /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.

@@ -87,9 +87,7 @@ impl ReadPool {
             ReadRequest::Expired { .. } => 0,
             ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
             ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
-            ReadRequest::SnapshotPart { id, .. } => self.snapshots.find(id).map_or(0, |reader| {
-                (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
-            }),
+            ReadRequest::SnapshotPart { id, .. } => self.snapshots.average_part_bytes(id),
         };
         if let Some(responder) = completions.admit(tag, bytes) {
             self.jobs.push((request, responder));

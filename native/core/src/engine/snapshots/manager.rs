@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, SnapshotInfo};
 use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -99,6 +99,20 @@ impl SnapshotManager {
     /// Returns the snapshot that the group created or received most recently.
     pub fn latest(&self, group: u32) -> Option<Arc<Reader>> {
         self.catalog.lock().latest(group).cloned()
+    }
+
+    /// Describes the group's latest snapshot. The JavaScript thread must not hold a `Reader`,
+    /// because dropping the last one of a deleted file would wait for the disk.
+    pub fn latest_info(&self, group: u32) -> Option<SnapshotInfo> {
+        let catalog = self.catalog.lock();
+        Some(SnapshotInfo::from_reader(catalog.latest(group)?))
+    }
+
+    /// Returns 0 if the snapshot does not exist. Like `latest_info`, it holds no `Reader`.
+    pub fn average_part_bytes(&self, id: &SnapshotId) -> usize {
+        self.catalog.lock().find(id).map_or(0, |reader| {
+            (reader.bytes() / u64::from(reader.part_count().max(1))) as usize
+        })
     }
 
     /// Protects a snapshot from deletion until it is released. Returns false if it does not exist.
