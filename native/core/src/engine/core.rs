@@ -279,8 +279,7 @@ impl Core {
     /// Closes the components once the threads have ended. See `Engine::close`.
     pub fn close(&self, flush: bool) {
         self.maintainer.on_close();
-        // Queued reads hold RocksDB snapshots, which keep the store open.
-        self.reads.jobs.clear();
+        self.reads.clear();
         self.apply_queue.clear();
         self.snapshot_worker.lock().clear();
         if flush && self.health.failure().is_none() {

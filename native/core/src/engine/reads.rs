@@ -94,6 +94,11 @@ impl ReadPool {
         }
     }
 
+    /// Drops the queued reads. They hold RocksDB snapshots, which keep the store open.
+    pub fn clear(&self) {
+        self.jobs.clear();
+    }
+
     /// Serves point reads from memory on the caller's thread, and queues those that need the disk.
     /// See `EngineHandle::read`. `scratch` is a reusable buffer.
     pub fn read_frames(

@@ -23,8 +23,9 @@ use std::sync::Arc;
 
 use super::items::{BASE_BYTES, HARD_STATE_BYTES, Item, REMOVE_GROUP_BYTES, conf_bytes};
 use super::layout::FRAME_OVERHEAD_BYTES;
+use super::queue::{QueuedBase, QueuedRecord, Submission};
 use super::remove_group;
-use super::state::{QueuedBase, QueuedRecord, State, Submission};
+use super::state::State;
 use super::types::HardState;
 use crate::record;
 
@@ -50,7 +51,7 @@ pub struct Frame {
     /// Number of records included from the submission after the completed ones.
     partial_records: usize,
     /// Once this frame is durable, so are the terms and votes of all submissions up to this
-    /// sequence number (`Submission::wal_seq`).
+    /// WAL sequence number.
     covered_votes_seq: u64,
 }
 
@@ -71,10 +72,10 @@ pub fn build(
     reserved_bytes: usize,
     soft_limit_bytes: usize,
 ) -> NextFrame {
-    if state.queue.is_empty() && state.pending_votes.is_empty() {
+    if state.queue.submissions().is_empty() && state.queue.votes().is_empty() {
         return NextFrame::Idle;
     }
-    let pending_votes_bytes = state.pending_votes.len() * HARD_STATE_BYTES;
+    let pending_votes_bytes = state.queue.votes().len() * HARD_STATE_BYTES;
     let Some(hard_limit_bytes) = available_bytes
         .checked_sub(FRAME_OVERHEAD_BYTES)
         .filter(|max| pending_votes_bytes <= *max)
@@ -82,16 +83,16 @@ pub fn build(
         return NextFrame::DoesNotFit;
     };
     let mut frame = Frame {
-        covered_votes_seq: state.last_seq,
+        covered_votes_seq: state.queue.last_seq(),
         ..Frame::default()
     };
-    // `pending_votes` lists the groups with a new term or vote. These overtake the queue, so they
+    // `votes` lists the groups with a new term or vote. These overtake the queue, so they
     // carry the old commit index (see SAFETY).
-    for &group in &state.pending_votes {
+    for &group in state.queue.votes() {
         let commit = state.groups[&group].persisted.hard_state.commit;
         frame.set_hard_state(state, group, commit);
     }
-    for submission in &state.queue {
+    for submission in state.queue.submissions() {
         // Recovery applies a frame's items before its records, so a base or a removal must not
         // share a frame with records that were submitted earlier.
         let resets_log = submission.base.is_some() || submission.removed_group.is_some();
@@ -252,53 +253,25 @@ impl Frame {
 /// frame's records start at byte `offset` of `segment`.
 pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     for _ in 0..frame.complete_submissions {
-        let submission = state
-            .queue
-            .pop_front()
-            .expect("the frame's submissions must still be queued");
-        if let Some(base) = &submission.base {
+        let submission = &state.queue.submissions()[0];
+        let count = submission.records.len() - submission.durable_records;
+        if let Some(base) = submission.base {
             publish_base(state, base);
         }
-        publish_records(
-            state,
-            &submission,
-            submission.durable_records..submission.records.len(),
-            segment,
-            &mut offset,
-        );
-        state.queued_bytes -= submission.bytes.len();
-        state.durable_seq = submission.wal_seq;
+        publish_records(state, count, segment, &mut offset);
+        state.queue.pop_durable();
     }
     if frame.partial_records > 0 {
-        let mut submission = state
-            .queue
-            .pop_front()
-            .expect("the frame's submissions must still be queued");
-        let range = submission.durable_records..submission.durable_records + frame.partial_records;
-        publish_records(state, &submission, range.clone(), segment, &mut offset);
-        submission.durable_records = range.end;
-        state.queue.push_front(submission);
+        publish_records(state, frame.partial_records, segment, &mut offset);
     }
     for (group, hard_state) in frame.hard_states {
-        let group = state
-            .groups
-            .get_mut(&group)
-            .expect("the group of a hard state must exist");
-        group.persisted.hard_state = hard_state;
+        state.group_mut(group).persisted.hard_state = hard_state;
     }
     for (group, index, conf) in frame.confs {
-        let group = state
-            .groups
-            .get_mut(&group)
-            .expect("the group of a configuration must exist");
-        group.persisted.conf = Some((index, conf));
+        state.group_mut(group).persisted.conf = Some((index, conf));
     }
     for QueuedBase { group, base, .. } in frame.bases {
-        let group = state
-            .groups
-            .get_mut(&group)
-            .expect("the group of a base must exist");
-        let commit = &mut group.persisted.hard_state.commit;
+        let commit = &mut state.group_mut(group).persisted.hard_state.commit;
         *commit = base.index.max(*commit);
     }
     for group in frame.removed_groups {
@@ -306,55 +279,36 @@ pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
     }
     // A group stays in the list if its term or vote changed again while the frame was being
     // written.
-    let State {
-        pending_votes,
-        groups,
-        ..
-    } = state;
-    pending_votes.retain(|group| {
+    let State { queue, groups, .. } = state;
+    queue.on_votes_durable(frame.covered_votes_seq, |group| {
         let group = &groups[group];
         let (submitted, persisted) = (group.submitted_hard_state, group.persisted.hard_state);
         (submitted.term, submitted.vote) != (persisted.term, persisted.vote)
     });
-    state.durable_votes_seq = frame.covered_votes_seq;
 }
 
-fn publish_base(
-    state: &mut State,
-    QueuedBase {
-        group,
-        base,
-        keeps_entries,
-    }: &QueuedBase,
-) {
-    let group_log = state
-        .groups
-        .get_mut(group)
-        .expect("the group of a base must exist");
+fn publish_base(state: &mut State, queued: QueuedBase) {
+    let group_log = state.group_mut(queued.group);
     // A group tracks its submitted log and its durable log separately. Queuing the base updated the
     // first. This updates the second.
-    group_log.on_base_durable(base, *keeps_entries);
-    if !keeps_entries {
+    group_log.on_base_durable(&queued.base, queued.keeps_entries);
+    if !queued.keeps_entries {
         // The base discards the group's whole log, including entries above the base's index, so no
         // segment holds live entries of the group any more.
         for segment in state.segments.values_mut() {
-            segment.contents.last_indexes.remove(group);
+            segment.contents.last_indexes.remove(&queued.group);
         }
     }
 }
 
-fn publish_records(
-    state: &mut State,
-    submission: &Submission,
-    range: Range<usize>,
-    segment: u64,
-    offset: &mut u32,
-) {
+/// Publishes the next `count` records of the first queued submission.
+fn publish_records(state: &mut State, count: usize, segment: u64, offset: &mut u32) {
+    let submission = state.queue.advance(count);
     let tracked_segment = state
         .segments
         .get_mut(&segment)
         .expect("the active segment must be registered");
-    for position in range {
+    for position in submission.durable_records - count..submission.durable_records {
         let record = &submission.records[position];
         tracked_segment
             .contents

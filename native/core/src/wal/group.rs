@@ -467,3 +467,39 @@ impl GroupLog {
         }
     }
 }
+
+/// The records of one submission, cached in memory. `last_serial` is the serial number of its last
+/// record, and `groups` lists the groups that have records in it.
+pub struct CachedBatch {
+    pub wal_seq: u64,
+    pub bytes: Arc<Vec<u8>>,
+    pub last_serial: u64,
+    pub groups: Vec<u32>,
+}
+
+/// The buffers that the groups' cached records point into, oldest first, and their total capacity.
+#[derive(Default)]
+pub struct BatchCache {
+    batches: VecDeque<CachedBatch>,
+    bytes: usize,
+}
+
+impl BatchCache {
+    pub fn push(&mut self, batch: CachedBatch) {
+        self.bytes += batch.bytes.capacity();
+        self.batches.push_back(batch);
+    }
+
+    /// Removes the oldest batch if it is durable and the cache is larger than `bytes_max`.
+    pub fn pop_excess(&mut self, bytes_max: usize, durable_seq: u64) -> Option<CachedBatch> {
+        if self.bytes <= bytes_max || self.batches.front()?.wal_seq > durable_seq {
+            return None;
+        }
+        self.bytes -= self.batches[0].bytes.capacity();
+        self.batches.pop_front()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

@@ -18,9 +18,9 @@
 //! layout, items                      the on-disk format
 //! open ─► recovery ─► scan, rebuild  startup
 //!  └─► repair ─► salvage, repair_state   startup with a corrupted WAL
-//! submit, rebase, remove_group ─► queue (state) ─► writer ─► frame_builder ─► output ─► disk
-//!                                                   ├─ prealloc             preallocated files
-//!                                                   └─ rewrite              copies old records forward
+//! submit, rebase, remove_group ─► queue ─► writer ─► frame_builder ─► output ─► disk
+//!                                           ├─ prealloc             preallocated files
+//!                                           └─ rewrite              copies old records forward
 //! read ◄─ group                      record locations, and a cache of recent records
 //! ```
 //! `docs/log-format.md` specifies the format, the possible crash states and how recovery handles
@@ -37,6 +37,7 @@ pub mod layout;
 mod open;
 mod output;
 mod prealloc;
+mod queue;
 mod read;
 mod rebase;
 mod rebuild;
@@ -181,7 +182,7 @@ impl Wal {
 
     /// Returns the WAL sequence number up to which all submissions are durable. It never decreases.
     pub fn durable_seq(&self) -> u64 {
-        self.shared.state.lock().durable_seq
+        self.shared.state.lock().queue.durable_seq()
     }
 
     /// Returns the first fatal write or sync error, which is permanent. After it, submissions above
@@ -397,7 +398,7 @@ impl Wal {
         let state = self.shared.state.lock();
         match &state.failure {
             Some(failure) => Err(failure.clone()),
-            None if state.queue.is_empty() => Ok(()),
+            None if state.queue.submissions().is_empty() => Ok(()),
             None => Err(WalError::io("write", &self.dir)(
                 std::io::ErrorKind::StorageFull.into(),
             )),

@@ -214,18 +214,7 @@ impl Preallocator {
             return Ok(());
         }
         self.last_number += 1;
-        let path = spare_path(&self.dir, self.last_number);
-        self.fs
-            .rename(&segment.path, &path)
-            .map_err(WalError::io("rename", &segment.path))?;
-        // Sync the rename before the file is overwritten. Otherwise a crash could leave the new
-        // contents under the old segment's name.
-        self.fs
-            .sync_dir(&self.dir)
-            .map_err(WalError::sync(&self.dir))?;
-        let file = segment.file.clone();
-        self.add_spare(shared, Spare { path, file, bytes });
-        Ok(())
+        self.add_spare(shared, &segment.path, segment.file.clone(), bytes)
     }
 
     /// Zeroes one chunk of the next spare, creating the file first if necessary. Returns false if
@@ -243,7 +232,7 @@ impl Preallocator {
                 self.partial = Some(partial);
                 Ok(())
             }
-            false => self.finish_spare(shared, partial),
+            false => self.add_spare(shared, &partial.path, partial.file, partial.bytes),
         });
         match result {
             Err(error) if error.is_resource_exhausted() => {
@@ -292,7 +281,8 @@ impl Preallocator {
         {
             prepared = prepared.and_then(PartialSpare::zero_next_chunk);
         }
-        let result = prepared.and_then(|partial| self.finish_spare(shared, partial));
+        let result = prepared
+            .and_then(|partial| self.add_spare(shared, &partial.path, partial.file, partial.bytes));
         // A small spare does not end the disk-full state, but `add_spare` has cleared the flag.
         shared.state.lock().disk_full = true;
         match result {
@@ -327,29 +317,6 @@ impl Preallocator {
         .zero_next_chunk()
     }
 
-    /// Durably renames a fully zeroed file to a spare, and hands it to the writer.
-    fn finish_spare(
-        &mut self,
-        shared: &SharedState,
-        partial: PartialSpare,
-    ) -> Result<(), WalError> {
-        let PartialSpare {
-            path: temporary,
-            file,
-            bytes,
-            ..
-        } = partial;
-        let path = spare_path(&self.dir, self.last_number);
-        self.fs
-            .rename(&temporary, &path)
-            .map_err(WalError::io("rename", &temporary))?;
-        self.fs
-            .sync_dir(&self.dir)
-            .map_err(WalError::sync(&self.dir))?;
-        self.add_spare(shared, Spare { path, file, bytes });
-        Ok(())
-    }
-
     /// Closes the deleted files that are still being shrunk, which frees their space at once, and
     /// returns true so that the caller retries. If there are none, sets `disk_full` and returns
     /// false.
@@ -373,17 +340,34 @@ impl Preallocator {
         }
     }
 
-    fn add_spare(&self, shared: &SharedState, spare: Spare) {
+    /// Durably renames a zeroed or recycled file to a spare, and hands it to the writer.
+    fn add_spare(
+        &self,
+        shared: &SharedState,
+        old_path: &Path,
+        file: Arc<dyn File>,
+        bytes: u64,
+    ) -> Result<(), WalError> {
+        let path = spare_path(&self.dir, self.last_number);
+        self.fs
+            .rename(old_path, &path)
+            .map_err(WalError::io("rename", old_path))?;
+        // Sync the rename before the file is overwritten. Otherwise a crash could leave the new
+        // contents under the old segment's name.
+        self.fs
+            .sync_dir(&self.dir)
+            .map_err(WalError::sync(&self.dir))?;
         let was_full = {
             let mut state = shared.state.lock();
             state.writer_needs_spare = false;
-            state.spares.push(spare);
+            state.spares.push(Spare { path, file, bytes });
             shared.wake_writer.notify_all();
             std::mem::replace(&mut state.disk_full, false)
         };
         if was_full {
             (shared.notify)();
         }
+        Ok(())
     }
 }
 

@@ -22,7 +22,8 @@
 use std::sync::Arc;
 
 use super::WalError;
-use super::state::{QueuedBase, State, Submission};
+use super::queue::{QueuedBase, Submission};
+use super::state::State;
 use super::submit::{LastEntries, check_checkpoint_size, reject_if_removing};
 use super::types::{Base, Batch};
 
@@ -60,24 +61,15 @@ pub fn enqueue(
         state.reserve_conf_bytes(group_id, conf.len());
         confs.push((group_id, index, Arc::from(conf)));
     }
-    state.last_seq += 1;
-    state.queue.push_back(Submission {
-        wal_seq: state.last_seq,
-        bytes: Arc::default(),
+    Ok(state.queue.push(Submission {
         base: Some(QueuedBase {
             group: group_id,
             base,
             keeps_entries,
         }),
-        removed_group: None,
-        records: Vec::new(),
-        // The serial number of the first record. Unused, because this submission has no records.
-        first_serial: state.last_serial + 1,
-        durable_records: 0,
-        commits: Vec::new(),
         confs,
-    });
-    Ok(state.last_seq)
+        ..Submission::default()
+    }))
 }
 
 /// Validates the base. Returns true if the entries after it are kept.
@@ -110,7 +102,7 @@ fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError>
 
 /// Returns the index of the group's most recently submitted configuration.
 fn latest_conf_index(state: &State, group_id: u32) -> Option<u64> {
-    let pending = state.queue.iter().rev();
+    let pending = state.queue.submissions().iter().rev();
     let mut pending = pending.flat_map(|pending| pending.confs.iter().rev());
     let latest_queued = pending.find(|(group, ..)| *group == group_id);
     let persisted_index = || Some(state.groups.get(&group_id)?.persisted.conf.as_ref()?.0);

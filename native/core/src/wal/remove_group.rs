@@ -14,37 +14,23 @@
 //! Assumes: only the writer thread removes groups from `State`, and only between two frames.
 //! Tested:  tests/wal/remove_group.rs crashes at every operation, and re-creates removed groups.
 
-use std::sync::Arc;
-
-use super::state::{State, Submission};
+use super::queue::Submission;
+use super::state::State;
 
 /// Queues the removal and returns its WAL sequence number, by which the caller learns when it is
 /// durable. If the group does not exist, queues nothing and returns the previous submission's
 /// number.
 pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
     let Some(group) = state.groups.get_mut(&group_id) else {
-        return state.last_seq;
+        return state.queue.last_seq();
     };
     // Reject further submissions, and cancel any write of the group's term and vote.
     group.is_removing = true;
-    state
-        .pending_votes
-        .retain(|pending_id| *pending_id != group_id);
-    state.last_seq += 1;
-    state.queue.push_back(Submission {
-        wal_seq: state.last_seq,
-        bytes: Arc::default(),
-        base: None,
+    state.queue.cancel_vote(group_id);
+    state.queue.push(Submission {
         removed_group: Some(group_id),
-        records: Vec::new(),
-        // Serial numbers count records, whereas `wal_seq` counts submissions. This submission has
-        // no records, so it does not use up the next serial number.
-        first_serial: state.last_serial + 1,
-        durable_records: 0,
-        commits: Vec::new(),
-        confs: Vec::new(),
-    });
-    state.last_seq
+        ..Submission::default()
+    })
 }
 
 /// Drops the group from memory. Called once the `RemoveGroup` item is durable.

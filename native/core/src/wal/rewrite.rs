@@ -88,7 +88,7 @@ pub fn plan(
         }
         // A write that replaces this group's entries is not durable yet. See "Assumes" at the top
         // of the file.
-        if group.has_pending_overwrite(state.durable_seq) {
+        if group.has_pending_overwrite(state.queue.durable_seq()) {
             return None;
         }
         let mut runs = Vec::new();
@@ -191,10 +191,7 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
         old_location,
     } in records
     {
-        let group_log = state
-            .groups
-            .get_mut(&group)
-            .expect("the group of a rewritten record must exist");
+        let group_log = state.group_mut(group);
         let new_location = Location {
             segment: target_segment as u32,
             offset,

@@ -17,10 +17,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
-use super::group::GroupLog;
+use super::group::{BatchCache, CachedBatch, GroupLog};
 use super::items::{self, Item};
 use super::layout::{FRAME_OVERHEAD_BYTES, SEGMENT_HEADER_BYTES};
-use super::types::{Base, PAGE_BYTES, SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
+use super::queue::SubmissionQueue;
+use super::types::{PAGE_BYTES, SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
 use crate::sys::File;
 
 /// A segment file that holds frames. Readers keep clones of the `Arc`; a file with readers is never
@@ -66,55 +67,6 @@ pub struct Spare {
     pub bytes: u64,
 }
 
-/// The identity of a queued record, and its position in `Submission::bytes`.
-pub struct QueuedRecord {
-    pub group: u32,
-    pub index: u64,
-    pub offset: u32,
-    pub length: u32,
-}
-
-/// A base that is not durable yet. A base is a snapshot's last entry, after which the group's log
-/// starts; see `rebase.rs`.
-#[derive(Clone, Copy)]
-pub struct QueuedBase {
-    pub group: u32,
-    pub base: Base,
-    /// True if the entries after the base are kept.
-    pub keeps_entries: bool,
-}
-
-/// A queued write that is not fully durable yet: a batch of records, a base, or a group removal.
-/// Submissions are numbered in order by `wal_seq`, their *WAL sequence number*. `bytes` holds the
-/// submission's records.
-pub struct Submission {
-    pub wal_seq: u64,
-    pub bytes: Arc<Vec<u8>>,
-    /// Applied before the records.
-    pub base: Option<QueuedBase>,
-    /// Set if this submission removes a group. See `Wal::remove_group`.
-    pub removed_group: Option<u32>,
-    pub records: Vec<QueuedRecord>,
-    /// Serial number of the first record. Serial numbers count all records submitted since the WAL
-    /// was opened.
-    pub first_serial: u64,
-    /// Number of records that are already durable. A large submission spans several frames.
-    pub durable_records: usize,
-    /// (group, commit index) pairs. They are written in the same frame as the last record.
-    pub commits: Vec<(u32, u64)>,
-    /// (group, entry index, encoded Raft configuration).
-    pub confs: Vec<(u32, u64, Arc<[u8]>)>,
-}
-
-/// The records of one submission, cached in memory. `last_serial` is the serial number of its last
-/// record, and `groups` lists the groups that have records in it.
-pub struct CachedBatch {
-    pub wal_seq: u64,
-    pub bytes: Arc<Vec<u8>>,
-    pub last_serial: u64,
-    pub groups: Vec<u32>,
-}
-
 /// The (index, term) of each group's last compacted entry.
 pub type CompactionPoints = BTreeMap<u32, (u64, u64)>;
 
@@ -132,18 +84,8 @@ pub struct State {
     /// The space that all groups' Raft configurations may take in a checkpoint: the sum of
     /// `GroupLog::conf_item_bytes`. It is cached because the writer needs it in every step.
     pub total_conf_item_bytes: usize,
-    pub queue: VecDeque<Submission>,
-    /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
-    pub pending_votes: Vec<u32>,
-    pub queued_bytes: usize,
-    /// The last assigned WAL sequence number.
-    pub last_seq: u64,
-    /// All submissions up to this WAL sequence number are durable.
-    pub durable_seq: u64,
-    /// All terms and votes up to this WAL sequence number are durable.
-    pub durable_votes_seq: u64,
-    /// Serial number of the last submitted record.
-    pub last_serial: u64,
+    pub queue: SubmissionQueue,
+    pub cache: BatchCache,
     pub segments: BTreeMap<u64, TrackedSegment>,
     /// The unused bytes at the end of the segment that was newest when the WAL was opened. They are
     /// truncated when the next segment starts.
@@ -153,8 +95,6 @@ pub struct State {
     pub spares: Vec<Spare>,
     /// True while the writer thread waits for a spare.
     pub writer_needs_spare: bool,
-    pub cached_batches: VecDeque<CachedBatch>,
-    pub cached_bytes: usize,
     /// True while the key-value store (RocksDB) is out of disk space. The WAL then frees space for
     /// it by deleting all spares except a small one.
     pub store_disk_full: bool,
@@ -186,6 +126,11 @@ impl State {
         }
     }
 
+    /// Returns a group that the writer has seen. Only the writer removes groups, so it exists.
+    pub fn group_mut(&mut self, group: u32) -> &mut GroupLog {
+        self.groups.get_mut(&group).expect("the group must exist")
+    }
+
     /// Returns the number of the oldest segment that must be kept, at most `active_segment`, the
     /// one being written. A segment must be kept if it has unreleased entries, or entries of a
     /// group with a queued base. Recovery needs that group's old log until the base is durable.
@@ -210,14 +155,14 @@ impl State {
     /// The sum itself has no meaning.
     pub fn log_change_count(&self) -> u64 {
         let released_indexes = self.groups.values().map(|group| group.released_index);
-        self.durable_seq + released_indexes.sum::<u64>()
+        self.queue.durable_seq() + released_indexes.sum::<u64>()
     }
 
     /// Returns true if any group has queued a base, or an append that replaces entries, which is
     /// not durable yet.
     pub fn has_pending_overwrite(&self) -> bool {
         let mut groups = self.groups.values();
-        groups.any(|group| group.has_pending_overwrite(self.durable_seq))
+        groups.any(|group| group.has_pending_overwrite(self.queue.durable_seq()))
     }
 
     /// Returns true if writing a checkpoint would retire at least one segment.
@@ -299,8 +244,7 @@ impl State {
     /// checkpoint is durable.
     pub fn retire_segments(&mut self, oldest: u64, compaction_points: &CompactionPoints) {
         for (group_id, compacted) in compaction_points {
-            let group = self.groups.get_mut(group_id);
-            let group = group.expect("only the writer removes groups, so the group must exist");
+            let group = self.group_mut(*group_id);
             group.compact(compacted.0);
             group.persisted.compacted = *compacted;
         }
@@ -310,25 +254,16 @@ impl State {
             .extend(obsolete.into_values().map(|tracked| tracked.segment));
     }
 
-    /// Evicts the oldest durable batches until the cache fits in `cached_bytes_max`. The caller
+    /// Evicts the oldest durable batches until the cache fits in `bytes_max`. The caller
     /// should drop the result after releasing the lock, because freeing large buffers is slow.
-    pub fn evict(&mut self, cached_bytes_max: usize) -> Vec<CachedBatch> {
+    pub fn evict(&mut self, bytes_max: usize) -> Vec<CachedBatch> {
         let mut evicted = Vec::new();
-        while self.cached_bytes > cached_bytes_max {
-            match self.cached_batches.front() {
-                Some(oldest) if oldest.wal_seq <= self.durable_seq => {}
-                _ => break,
-            }
-            let oldest = self
-                .cached_batches
-                .pop_front()
-                .expect("the front element was just checked");
+        while let Some(oldest) = self.cache.pop_excess(bytes_max, self.queue.durable_seq()) {
             for group in &oldest.groups {
                 if let Some(group) = self.groups.get_mut(group) {
                     group.evict(oldest.last_serial);
                 }
             }
-            self.cached_bytes -= oldest.bytes.capacity();
             evicted.push(oldest);
         }
         evicted
@@ -358,7 +293,7 @@ impl State {
     /// Returns the minimum size of a new segment that can hold the next queued write, rounded up to
     /// whole pages.
     pub fn min_segment_bytes(&self) -> u64 {
-        let next_write_bytes = self.queue.front().map_or(0, |submission| {
+        let next_write_bytes = self.queue.submissions().front().map_or(0, |submission| {
             let record = submission.records.get(submission.durable_records);
             let confs = submission.confs.iter();
             record.map_or(0, |record| record.length as usize)
@@ -376,7 +311,7 @@ impl State {
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES
-            + self.pending_votes.len() * items::HARD_STATE_BYTES
+            + self.queue.votes().len() * items::HARD_STATE_BYTES
             + next_write_bytes;
         bytes.next_multiple_of(PAGE_BYTES) as u64
     }
@@ -498,12 +433,10 @@ impl SharedState {
         let sync_pending_micros = self.sync_pending_micros();
         let state = self.state.lock();
         WalProgress {
-            durable_seq: state.durable_seq,
-            // Terms and votes are written ahead of queued log entries, so their durable sequence
-            // number can be higher than `durable_seq`.
-            durable_votes_seq: state.durable_votes_seq.max(state.durable_seq),
+            durable_seq: state.queue.durable_seq(),
+            durable_votes_seq: state.queue.durable_votes_seq(),
             bytes: state.bytes(),
-            queued_bytes: state.queued_bytes,
+            queued_bytes: state.queue.bytes(),
             sync_pending_micros,
             disk_full: state.disk_full || state.last_write_failed,
         }
@@ -528,9 +461,9 @@ impl SharedState {
                 .iter()
                 .map(|(group_id, group)| group.status(*group_id))
                 .collect(),
-            queued_bytes: state.queued_bytes,
+            queued_bytes: state.queue.bytes(),
             // The "tail" is the in-memory cache of recent log entries.
-            tail_bytes: state.cached_bytes,
+            tail_bytes: state.cache.bytes(),
             sync_count: self.sync_stats.count.load(Ordering::Relaxed),
             sync_micros: self.sync_stats.total_micros.load(Ordering::Relaxed),
             sync_buckets: self

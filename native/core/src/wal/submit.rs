@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WalError;
+use super::group::CachedBatch;
 use super::items;
-use super::state::{CachedBatch, QueuedRecord, State, Submission};
+use super::queue::{QueuedRecord, Submission};
+use super::state::State;
 use super::types::{Batch, HardState};
 use crate::record;
 
@@ -95,21 +97,21 @@ pub fn enqueue(
     check_hard_states(state, &batch.hard_states, &last_entries)?;
     check_checkpoint_size(state, &batch, &last_entries, segment_bytes)?;
     if records.is_empty() && batch.hard_states.is_empty() && batch.confs.is_empty() {
-        return Ok(state.last_seq);
+        return Ok(state.queue.last_seq());
     }
-    state.last_seq += 1;
+    let wal_seq = state.queue.last_seq() + 1;
     let bytes = Arc::new(batch.records);
     // Every submitted record gets a serial number, which tells it apart from a record that later
     // overwrites the same index.
-    let first_serial = state.last_serial + 1;
+    let mut last_serial = state.queue.last_serial();
     for (record, &term) in records.iter().zip(&terms) {
-        state.last_serial += 1;
+        last_serial += 1;
         let group = state.groups.entry(record.group).or_default();
         if record.index <= group.last_index() {
-            group.last_overwrite_seq = state.last_seq;
+            group.last_overwrite_seq = wal_seq;
         }
         let byte_range = (record.offset, record.length);
-        group.push_pending((record.index, term), &bytes, byte_range, state.last_serial);
+        group.push_pending((record.index, term), &bytes, byte_range, last_serial);
     }
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
@@ -120,10 +122,8 @@ pub fn enqueue(
         let submitted = &mut existing.submitted_hard_state;
         // A new term or vote is written before the queued records. A commit index is written only
         // with or after the records that it covers.
-        if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
-            && !state.pending_votes.contains(&group)
-        {
-            state.pending_votes.push(group);
+        if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote) {
+            state.queue.push_vote(group);
         }
         *submitted = hard_state;
         commits.push((group, hard_state.commit));
@@ -137,28 +137,20 @@ pub fn enqueue(
     if !records.is_empty() {
         let groups = last_entries.into_keys().collect();
         // Cache the records, so that replication and apply need not read them from disk.
-        state.cached_bytes += bytes.capacity();
-        state.cached_batches.push_back(CachedBatch {
-            wal_seq: state.last_seq,
+        state.cache.push(CachedBatch {
+            wal_seq,
             bytes: bytes.clone(),
-            last_serial: state.last_serial,
+            last_serial,
             groups,
         });
     }
-    state.queued_bytes += bytes.len();
-    let wal_seq = state.last_seq;
-    state.queue.push_back(Submission {
-        wal_seq,
+    Ok(state.queue.push(Submission {
         bytes,
-        base: None,
-        removed_group: None,
         records,
-        first_serial,
-        durable_records: 0,
         commits,
         confs,
-    });
-    Ok(wal_seq)
+        ..Submission::default()
+    }))
 }
 
 /// Checks that each record continues its group's log, or validly overwrites a suffix of it.

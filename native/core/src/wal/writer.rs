@@ -186,10 +186,14 @@ impl Writer {
                     false
                 }
                 // Sleep unless a write or a request to retire segments arrived during the step.
-                StepOutcome::Idle if state.queue.is_empty() && !state.retire_requested => shared
-                    .wake_writer
-                    .wait_for(&mut state, IDLE_TIMEOUT)
-                    .timed_out(),
+                StepOutcome::Idle
+                    if state.queue.submissions().is_empty() && !state.retire_requested =>
+                {
+                    shared
+                        .wake_writer
+                        .wait_for(&mut state, IDLE_TIMEOUT)
+                        .timed_out()
+                }
                 StepOutcome::Idle => false,
             };
             state.retire_requested = false;

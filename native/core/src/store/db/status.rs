@@ -13,11 +13,8 @@ pub struct StoreStatus {
     /// The memory that the block cache uses.
     pub cache_bytes: u64,
     pub keys_estimate: u64,
-    pub flushes_running: u64,
     pub compactions_running: u64,
     pub compaction_pending_bytes: u64,
-    /// Failed flushes and compactions since the store was opened.
-    pub background_errors: u64,
     /// True if RocksDB has slowed down or stopped writes.
     pub stalled: bool,
     /// The number of RocksDB snapshots held open for paged scans and for reads across shards.
@@ -38,10 +35,8 @@ pub(in crate::store) fn status(
         memtable_bytes: read_property(properties::CUR_SIZE_ALL_MEM_TABLES),
         cache_bytes: read_property(properties::BLOCK_CACHE_USAGE),
         keys_estimate: read_property(properties::ESTIMATE_NUM_KEYS),
-        flushes_running: read_property(properties::NUM_RUNNING_FLUSHES),
         compactions_running: read_property(properties::NUM_RUNNING_COMPACTIONS),
         compaction_pending_bytes: read_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
-        background_errors: read_property(properties::BACKGROUND_ERRORS),
         stalled: read_property(properties::IS_WRITE_STOPPED) != 0
             || read_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0,
         read_snapshots: read_snapshots as u64,
