@@ -162,14 +162,14 @@ test('every file imports only from the layers that its layer may use', () => {
   assert.deepEqual(violations, []);
 });
 
-test('in ts/kv, only the files that assemble the node import MultiRaft, Replica or RaftNode', () => {
+test('in ts/kv, only kv-node.ts imports MultiRaft, Replica or RaftNode', () => {
   const internals = ['ts/multiraft/multi-raft.ts', 'ts/multiraft/replica.ts', 'ts/raft/raft-node.ts'];
   const importers = files.filter(
     (file) =>
       layerOf(file) === 'kv' &&
       imports.get(file)?.some(({ specifier }) => internals.includes(resolveImport(file, specifier) ?? '')),
   );
-  assert.deepEqual(importers.sort(), ['ts/kv/kv-node.ts', 'ts/kv/service.ts']);
+  assert.deepEqual(importers.sort(), ['ts/kv/kv-node.ts']);
 });
 
 test('the Raft core imports nothing outside its own directory', () => {

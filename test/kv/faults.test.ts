@@ -182,7 +182,7 @@ test('a local disk failure found while handling a peer message fails the node, n
   client.send(leader, putFrame([{ key: 'a', value: '1' }]));
   for (let i = 0; i < 10_000 && storage.failure() === undefined; i++) sim.time.step();
   assert.ok(
-    storage.failure() !== undefined && multiRaft.failure === null,
+    storage.failure() !== undefined && multiRaft.cluster.failure === null,
     'the node must not have noticed the failure yet',
   );
   // `metaReplica` is the node's replica of group 1, the only shard.

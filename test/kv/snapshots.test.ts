@@ -233,7 +233,7 @@ test('after a crash, the commit index is restored from a snapshot that is ahead 
   // Waits until the leader has applied its own committed entries.
   waitUntilApplied(sim, leader, leader);
   let snapshotIndex = 0;
-  sim.node(leader).multiRaft?.snapshots.create((_, info) => {
+  sim.node(leader).multiRaft?.metaReplica.snapshots.create((_, info) => {
     snapshotIndex = info?.index ?? 0;
   });
   sim.runUntil(() => snapshotIndex > 0, 'a snapshot');

@@ -11,6 +11,7 @@ import type { Storage } from '../storage/index.js';
 import { mergeTlsStatus } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
+import { SnapshotHandler } from './backup/snapshot-handler.js';
 import { type JoinResult, openDataDir } from './data-dir.js';
 import {
   createBusyPoller,
@@ -106,14 +107,32 @@ export class KvNode {
       build,
     });
     const multiRaft = this.#multiRaft;
+    const { cluster, metaReplica, shardMap, tags, bufferPool, wallClocks } = multiRaft;
     const counters = this.#counters;
     // An injected clock means a simulation, where health measurements of the real machine would break determinism.
     this.#vitals = options.environment?.clock
       ? undefined
-      : new VitalSigns({ cluster: multiRaft.cluster, clock, counters, storage, dir: options.dir });
+      : new VitalSigns({ cluster, clock, counters, storage, dir: options.dir });
     const { events, certificates } = this;
     this.service = new KvService(
-      { multiRaft, storage, network, counters, events, certificates, vitals: this.#vitals },
+      {
+        cluster,
+        turns: multiRaft,
+        commands: multiRaft,
+        replicas: multiRaft,
+        metaReplica,
+        shardMap,
+        snapshots: new SnapshotHandler(multiRaft),
+        tags,
+        bufferPool,
+        wallClocks,
+        storage,
+        network,
+        counters,
+        events,
+        certificates,
+        vitals: this.#vitals,
+      },
       settings,
     );
   }
@@ -183,7 +202,8 @@ export class KvNode {
       const unsubscribe = this.service.onLeaderReachability(checkReady);
       this.events.once('failed', settle);
       this.#readyWaiters.add(settle);
-      if (this.#multiRaft.failure !== null) settle(this.#multiRaft.failure);
+      const { failure } = this.#multiRaft.cluster;
+      if (failure !== null) settle(failure);
       else if (this.#closing !== null) settle(closedError(/* inDoubt */ false));
       else this.service.whenFormed(checkReady);
     });
@@ -202,11 +222,11 @@ export class KvNode {
   }
 
   metrics(): MetricsSnapshot {
-    const { entryCounts, replicas } = this.#multiRaft;
-    const meta = this.#multiRaft.metaReplica;
-    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.cluster.progress;
+    const { cluster } = this.#multiRaft;
+    const { entryCounts, replicas, metaReplica: meta } = cluster;
+    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = cluster.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
-    const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
+    const isDown = this.#closing !== null || cluster.failure !== null;
     return {
       role: this.service.role,
       term: meta.term,
@@ -217,17 +237,17 @@ export class KvNode {
       revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
       ...(isDown
         ? { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 }
-        : countLocalShards(this.#multiRaft.cluster, this.#storage.stateMachine)),
+        : countLocalShards(cluster, this.#storage.stateMachine)),
       // A replica that has applied nothing is still waiting for its initial data, and is not counted.
       shardsLeaderless: replicas.filter(
         (replica) => replica.groupId !== META_GROUP && replica.appliedIndex > 0 && replica.leader === 0,
       ).length,
-      consistency: this.#multiRaft.consistencyChecker.status,
+      consistency: cluster.consistency,
       logBytes,
       storeBytes,
       queuedBytes,
       diskFull: diskFull ? 1 : 0,
-      logDamaged: this.#multiRaft.cluster.isRepairingLog ? 1 : 0,
+      logDamaged: cluster.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,
       ...mergeTlsStatus(this.certificates),
@@ -243,7 +263,7 @@ export class KvNode {
         .counters()
         // `queuedBytes: _` leaves that field out of the metrics.
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
-      ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
+      ...cluster.snapshotCounts(isDown ? null : meta.latestSnapshot),
       snapshotInstalling: replicas.some((replica) => replica.isInstallingSnapshot) ? 1 : 0,
       storage: isDown ? undefined : this.#storage.stats(),
     };

@@ -8,8 +8,9 @@
 // elections to ts/multiraft. This module may import ts/multiraft and the layers below it.
 //
 // kv-node.ts builds a whole node from storage, network, `MultiRaft` and this service. All other files know the Raft
-// layer only through `ReplicaHandle` and `ClusterView`. local-shards.ts shows the path of a write or a read, and
-// shard.ts holds the request state of one group. The node sends its own requests through internal-client.ts.
+// layer only through the interfaces in replica-handle.ts and cluster-view.ts. local-shards.ts shows the path of a write
+// or a read, and shard.ts holds the request state of one group. The node sends its own requests through
+// internal-client.ts.
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
@@ -26,11 +27,14 @@ import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import { emitSafely } from '../base/user-callbacks.js';
-import type { ClusterView, TurnRequests } from '../multiraft/cluster-view.js';
+import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
 import type { MultiRaftService } from '../multiraft/dependencies.js';
-import type { MultiRaft } from '../multiraft/multi-raft.js';
+import type { BufferPool } from '../multiraft/log/staging.js';
 import type { NodeLimits } from '../multiraft/options.js';
-import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
+import type { WallClocks } from '../multiraft/peers/wall-clocks.js';
+import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
+import type { RequestTags } from '../multiraft/request-tags.js';
+import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
@@ -49,7 +53,7 @@ import { UserStore } from './auth/user-store.js';
 import { BackupHandler } from './backup/backup-handler.js';
 import { BackupSource } from './backup/backup-source.js';
 import { CompactionHandler } from './backup/compaction-handler.js';
-import { SnapshotHandler } from './backup/snapshot-handler.js';
+import type { SnapshotHandler } from './backup/snapshot-handler.js';
 import { clusterKindOf } from './bootstrap-id.js';
 import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
@@ -98,8 +102,18 @@ export interface KvNodeEvents {
 }
 
 interface KvServiceDeps {
-  readonly multiRaft: MultiRaft;
-  readonly storage: Storage;
+  readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
+  readonly commands: NodeCommands;
+  readonly replicas: LocalReplicas;
+  readonly metaReplica: ReplicaHandle;
+  /** For the placement controller, which merges descriptors into it. All other parts read `cluster.shardMap`. */
+  readonly shardMap: ShardMapCache;
+  readonly snapshots: SnapshotHandler;
+  readonly tags: RequestTags;
+  readonly bufferPool: BufferPool;
+  readonly wallClocks: WallClocks;
+  readonly storage: Pick<Storage, 'log' | 'stateMachine' | 'identity'>;
   readonly network: Network;
   readonly counters: Counters;
   readonly events: EventEmitter<KvNodeEvents>;
@@ -149,15 +163,14 @@ export class KvService implements MultiRaftService {
 
   /** Creates each part after those that it uses. The router gets its handlers last, because they send through it. */
   constructor(deps: KvServiceDeps, settings: NodeSettings) {
-    const { multiRaft, storage, network, counters } = deps;
+    const { cluster, turns, commands, replicas, metaReplica, snapshots } = deps;
+    const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
     const { random, logger, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.tuning;
     const { stateMachine } = storage;
-    const { cluster, tags, bufferPool, wallClocks, metaReplica } = multiRaft;
-    const turns: TurnRequests = multiRaft;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
     // therefore stops the node in an orderly way.
-    const clock = withErrorHandler(settings.clock, (error) => multiRaft.fail(error));
+    const clock = withErrorHandler(settings.clock, (error) => commands.fail(error));
     this.nodeId = cluster.nodeId;
     this.#deps = deps;
     this.#settings = settings;
@@ -185,7 +198,7 @@ export class KvService implements MultiRaftService {
     const readExecutor = new ReadExecutor({ cluster, turns, tags, bufferPool, stateMachine }, parkedBudget);
     const scanDeps = { cluster, stateMachine, clock, client, forwarder, dispatcher };
     const scans = new ScanHandler(scanDeps, readSnapshotsMax, readSnapshotIdleMs);
-    const participant = new SnapshotParticipant(multiRaft, client, stateMachine, clock, () => turns.requestTurn());
+    const participant = new SnapshotParticipant(replicas, client, stateMachine, clock, () => turns.requestTurn());
     const coordinator = new SnapshotCoordinator(cluster, client, participant, clock, random);
     const crossShardSnapshots = new CrossShardSnapshotHandler({
       cluster,
@@ -222,16 +235,16 @@ export class KvService implements MultiRaftService {
       settings.users,
     );
     this.access = users.access;
-    this.snapshots = new SnapshotHandler(multiRaft);
+    this.snapshots = snapshots;
     const backupDeps = { cluster, stateMachine, clock, random, client, userStore };
-    this.#backupSource = new BackupSource(backupDeps, this.snapshots, coordinator);
+    this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
-    const compactions = new CompactionHandler({ cluster, clock, client, snapshots: this.snapshots });
+    const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
     this.#placement = new PlacementHandler(
       { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher },
-      multiRaft.shardMap,
+      deps.shardMap,
       segmentBytes,
-      (command) => multiRaft.sendPlacementCommand(command),
+      (command) => commands.sendPlacementCommand(command),
     );
     const { bootstrapId } = storage.identity;
     const members = new MembershipHandler(
@@ -312,7 +325,7 @@ export class KvService implements MultiRaftService {
     this.#router.failAll(makeError);
     const { code, message } = makeError(/* inDoubt */ false);
     // `tags` holds the callbacks that still wait for the storage engine. They receive the error's numeric code.
-    this.#deps.multiRaft.tags.failAll(ERRORS[code].wire, message);
+    this.#deps.tags.failAll(ERRORS[code].wire, message);
   }
 
   // ---- Cluster state and status
@@ -358,7 +371,7 @@ export class KvService implements MultiRaftService {
    * in its cluster, but has not heard the clock of any other.
    */
   unixMs(): number | undefined {
-    const { wallClocks, cluster } = this.#deps.multiRaft;
+    const { wallClocks, cluster } = this.#deps;
     return wallClocks.knowsAnyPeer || cluster.membership.ids.length === 1 ? wallClocks.now().earliest : undefined;
   }
 
@@ -378,13 +391,13 @@ export class KvService implements MultiRaftService {
    * no clients.
    */
   advertise(address: string): void {
-    this.#deps.multiRaft.advertiseClientAddress(address);
+    this.#deps.commands.advertiseClientAddress(address);
     this.#leaders.refreshAddresses();
   }
 
   /** Sets a function whose result is merged into this node's status. */
   setExtraStatusFields(fields: () => object): void {
-    this.#statusCollector.extraFields = fields;
+    this.#statusCollector.setExtraFields(fields);
   }
 
   /**
@@ -490,7 +503,7 @@ export class KvService implements MultiRaftService {
 
   onTick(now: number): void {
     for (const ticker of this.#tickers) ticker.tick(now);
-    const { wallClocks } = this.#deps.multiRaft;
+    const { wallClocks } = this.#deps;
     if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
     this.#localShards.tick();
   }
@@ -560,16 +573,13 @@ export class KvService implements MultiRaftService {
   /** Starts or polls a consistency check, or the rebuild of a replica. */
   #checkConsistency(frame: Uint8Array, pending: PendingRequest): void {
     if (this.#localShards.leaderOrForward(frame, pending) === undefined) return;
-    const { multiRaft } = this.#deps;
-    const replica = multiRaft.find(pending.group);
-    if (replica === undefined) throw this.#leaders.notLeaderError(pending.group);
-    const reply = multiRaft.consistencyChecker.poll(replica, decodeConsistencyRequest(frameBody(frame)));
+    const reply = this.#deps.commands.pollConsistency(pending.group, decodeConsistencyRequest(frameBody(frame)));
+    if (reply === undefined) throw this.#leaders.notLeaderError(pending.group);
     pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
   }
 
   #createShard(replica: ReplicaHandle): Shard {
-    const { multiRaft, storage, network, counters } = this.#deps;
-    const { cluster, tags, bufferPool, wallClocks } = multiRaft;
+    const { cluster, turns, tags, bufferPool, wallClocks, storage, network, counters } = this.#deps;
     const { log, stateMachine } = storage;
     const { random, limits } = this.#settings;
     const { proposalBudget, txnStepBudget, lockWaitBudget, readBudget, parkedBudget, watcherBudget } = this.#budgets;
@@ -608,7 +618,7 @@ export class KvService implements MultiRaftService {
       },
       replica,
     );
-    const feedDeps = { cluster, turns: multiRaft, tags, bufferPool, stateMachine, network, clock, limits, client };
+    const feedDeps = { cluster, turns, tags, bufferPool, stateMachine, network, clock, limits, client };
     const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
     const leaderHints = this.#leaders.track(replica);
     const dispatcher = this.#dispatcher;
@@ -619,13 +629,12 @@ export class KvService implements MultiRaftService {
   }
 
   #createSplitter(): AutoSplitter {
-    const { multiRaft, storage } = this.#deps;
-    const { cluster, tags } = multiRaft;
+    const { cluster, turns, tags, storage } = this.#deps;
     const { stateMachine, identity } = storage;
     const { logger, limits } = this.#settings;
     const clock = this.#clock;
     const createSizeCheck = (group: number, meter: LoadMeter, limitBytes: number) =>
-      new SizeSplitCheck({ turns: multiRaft, tags, stateMachine, clock }, group, meter, limitBytes);
+      new SizeSplitCheck({ turns, tags, stateMachine, clock }, group, meter, limitBytes);
     const createMonitor = (shard: Shard, range: GroupRange) =>
       new ShardSplitMonitor({ cluster, clock, limits, client: this.#client, createSizeCheck }, shard, range);
     // A cluster that runs an application's own state machine is never split, because each node needs all commands.
@@ -634,7 +643,7 @@ export class KvService implements MultiRaftService {
   }
 
   #createStatusCollector(splitter: AutoSplitter): StatusCollector {
-    const { multiRaft, storage, network, certificates, vitals } = this.#deps;
+    const { storage, network, certificates, vitals } = this.#deps;
     return new StatusCollector({
       cluster: this.#cluster,
       stateMachine: storage.stateMachine,
@@ -644,8 +653,6 @@ export class KvService implements MultiRaftService {
       certificates,
       vitals,
       hasAuth: this.#settings.users.auth,
-      latestSnapshot: () => multiRaft.snapshots.latest,
-      consistencyStatus: () => multiRaft.consistencyChecker.status,
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,
         blockedTransactions: this.#localShards.blockedTransactions,

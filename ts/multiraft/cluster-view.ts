@@ -1,6 +1,9 @@
 import type { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import type { ShardMapView } from '../placement/shard-map-cache.js';
+import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
+import type { ControlMessage } from '../proto/control-messages.js';
+import type { ConsistencyStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
 import type { Admission } from './membership/admission.js';
@@ -9,8 +12,8 @@ import type { LinkMonitor } from './peers/link-monitor.js';
 import type { PeerInfo, PeerTable } from './peers/peer-table.js';
 import type { ReplicaView } from './replica-handle.js';
 import type { Scheduler } from './scheduler.js';
-import type { ReplicaLifecycle } from './shards/lifecycle.js';
-import type { Quiescence } from './shards/quiescence.js';
+import type { SnapshotInfo } from './snapshot/files.js';
+import type { SnapshotTraffic } from './snapshot/traffic.js';
 
 /** The committed membership of the cluster, without the methods that change it. */
 export type MembershipView = Readonly<
@@ -20,19 +23,31 @@ export type MembershipView = Readonly<
   >
 >;
 
-export type LinkView = Readonly<Omit<LinkMonitor, 'tick' | 'onControlMessage'>>;
+export type LinkView = Readonly<
+  Pick<LinkMonitor, 'canReach' | 'relayTo' | 'hasSlowLink' | 'roundTripMs' | 'slowRoundTripMs' | 'fasterLeaders'>
+>;
+
+export interface RunState {
+  isStopped: boolean;
+  failure: EraftError | null;
+}
 
 interface ClusterViewSources {
-  readonly node: { readonly nodeId: number; readonly isStopped: boolean; readonly failure: EraftError | null };
+  readonly nodeId: number;
+  readonly runState: Readonly<RunState>;
   readonly labels: Labels;
   readonly electionTimeoutMs: number;
   readonly shardMap: ShardMapView;
   readonly links: LinkView;
-  readonly admission: Admission;
-  readonly peerTable: PeerTable;
-  readonly scheduler: Scheduler;
-  readonly quiescence: Quiescence;
-  readonly lifecycle: ReplicaLifecycle;
+  readonly admission: Readonly<
+    Pick<Admission, 'membership' | 'metaReplica' | 'membershipState' | 'clientAddress' | 'warning' | 'isRepairing'>
+  >;
+  readonly peerTable: Pick<PeerTable, 'peers' | 'infoOf' | 'disconnectedFor'>;
+  readonly scheduler: Readonly<Pick<Scheduler, 'all' | 'find' | 'progress' | 'entryCounts'>>;
+  readonly quiescence: { readonly activeReplicas: Iterable<ReplicaView> };
+  readonly lifecycle: { readonly problem: string };
+  readonly checker: { readonly status: ConsistencyStatus };
+  readonly snapshotTraffic: Pick<SnapshotTraffic, 'counts'>;
   readonly hasBrokenLink: (node: number) => boolean;
 }
 
@@ -60,7 +75,7 @@ export class ClusterView {
 
   constructor(sources: ClusterViewSources) {
     this.#sources = sources;
-    this.nodeId = sources.node.nodeId;
+    this.nodeId = sources.nodeId;
     this.membership = sources.admission.membership;
     this.metaReplica = sources.admission.metaReplica;
     this.metaGroupId = this.metaReplica.groupId;
@@ -107,9 +122,10 @@ export class ClusterView {
   /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
-    const { scheduler, admission, lifecycle } = this.#sources;
-    const conflict = [...scheduler.all].find(({ conflictWarning }) => conflictWarning !== '')?.conflictWarning;
-    return admission.warning || conflict || lifecycle.problem || admission.metaReplica.statusNote;
+    const { admission, lifecycle } = this.#sources;
+    return (
+      admission.warning || describeLogConflict(this.replicas) || lifecycle.problem || this.metaReplica.snapshotProgress
+    );
   }
 
   /**
@@ -117,8 +133,23 @@ export class ClusterView {
    * Empty if there is neither.
    */
   get statusNote(): string {
-    const { activeReplicas } = this.#sources.quiescence;
-    return this.problem || ([...activeReplicas].find(({ statusNote }) => statusNote !== '')?.statusNote ?? '');
+    const receiver = [...this.#sources.quiescence.activeReplicas].find(
+      ({ snapshotProgress }) => snapshotProgress !== '',
+    );
+    return this.problem || (receiver === undefined ? '' : `shard ${receiver.groupId}: ${receiver.snapshotProgress}`);
+  }
+
+  get consistency(): ConsistencyStatus {
+    return this.#sources.checker.status;
+  }
+
+  /** The numbers of entries that all replicas have committed and applied since the process started. */
+  get entryCounts(): Scheduler['entryCounts'] {
+    return this.#sources.scheduler.entryCounts;
+  }
+
+  snapshotCounts(latest: SnapshotInfo | null): ReturnType<SnapshotTraffic['counts']> {
+    return this.#sources.snapshotTraffic.counts(latest);
   }
 
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
@@ -128,7 +159,7 @@ export class ClusterView {
 
   /** True after `stop` or `fail`. */
   get isStopped(): boolean {
-    return this.#sources.node.isStopped;
+    return this.#sources.runState.isStopped;
   }
 
   /** The storage engine's progress counters, as of the start of the last turn. */
@@ -138,8 +169,27 @@ export class ClusterView {
 
   /** The fatal error that stopped this node, or null. */
   get failure(): EraftError | null {
-    return this.#sources.node.failure;
+    return this.#sources.runState.failure;
   }
+}
+
+/** Returns a warning if a leader's log contradicts that of a replica, which Raft rules out. */
+function describeLogConflict(replicas: readonly ReplicaView[]): string | undefined {
+  const replica = replicas.find(({ logConflict }) => logConflict !== '');
+  if (replica === undefined) return undefined;
+  return `the leader of shard ${replica.groupId} contradicts this node's log: ${replica.logConflict}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
+}
+
+/** The administrative operations that the service can ask of the Raft layer. */
+export interface NodeCommands {
+  /** Sets the address at which this node serves clients, and announces it to the peers. */
+  advertiseClientAddress(address: string): void;
+  /** Asks a shard's last known leader to split it, or to move its replicas or leader. Delivery is not guaranteed. */
+  sendPlacementCommand(command: ControlMessage): void;
+  /** See `ConsistencyChecker.poll`. Returns undefined if this node has no replica of the group. */
+  pollConsistency(groupId: number, request: ConsistencyRequest): ConsistencyReply | undefined;
+  /** Stops the node for good after a fatal error: it no longer responds, sends or writes. The process keeps running. */
+  fail(cause: unknown): void;
 }
 
 /** Lets the service ask for work that belongs to no single replica. */

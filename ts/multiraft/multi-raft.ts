@@ -26,9 +26,10 @@
 
 import { EraftError } from '../base/errors.js';
 import { ShardMapCache } from '../placement/shard-map-cache.js';
+import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import { nodeOf } from '../proto/replica-ids.js';
-import { ClusterView, type TurnRequests } from './cluster-view.js';
+import { ClusterView, type NodeCommands, type RunState, type TurnRequests } from './cluster-view.js';
 import { CoalescingTimer } from './coalescing-timer.js';
 import { ConsistencyChecker } from './consistency/checker.js';
 import type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
@@ -50,7 +51,7 @@ import { PeerTable } from './peers/peer-table.js';
 import { SlowLeaderDetector } from './peers/slow-leader.js';
 import { WallClocks } from './peers/wall-clocks.js';
 import { raiseCommitToSnapshot } from './raft-recovery.js';
-import { type EntryCounts, Replica, type ReplicaInit, type ReplicaOptions, type ReplicaTimers } from './replica.js';
+import { Replica, type ReplicaInit, type ReplicaOptions, type ReplicaTimers } from './replica.js';
 import { RequestTags, StorageResponses } from './request-tags.js';
 import { Scheduler } from './scheduler.js';
 import { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
@@ -65,7 +66,7 @@ export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 export type { PeerInfo } from './peers/peer-table.js';
 
 /** Builds the components of the multi-Raft layer, and starts and stops them. */
-export class MultiRaft implements TurnRequests {
+export class MultiRaft implements TurnRequests, NodeCommands {
   readonly cluster: ClusterView;
   readonly requestTurn: () => void;
   readonly requestNetworkFlush: () => void;
@@ -77,9 +78,7 @@ export class MultiRaft implements TurnRequests {
   readonly metaReplica: Replica;
   readonly shardMap: ShardMapCache;
   readonly consistencyChecker: ConsistencyChecker;
-  isStopped = false;
-  /** The fatal error that stopped this node, or null. */
-  failure: EraftError | null = null;
+  readonly #runState: RunState = { isStopped: false, failure: null };
   readonly #options: MultiRaftOptions;
   /**
    * Decides whether this node and its peers may take part in Raft, by checking for wiped, copied or rolled-back data
@@ -106,6 +105,7 @@ export class MultiRaft implements TurnRequests {
   readonly #partitionDetector: PartitionDetector;
   readonly #slowLeaderDetector: SlowLeaderDetector;
   readonly #laggingFollowers: LaggingFollowers;
+  readonly #snapshotTraffic: SnapshotTraffic;
   readonly #diskHealthLog: DiskHealthLog;
   #ticker: Ticker | undefined;
   #service: MultiRaftService | null = null;
@@ -134,6 +134,7 @@ export class MultiRaft implements TurnRequests {
     this.#scheduler = new Scheduler(this.#quiescence, clock, options.busyPoller, storage.poll());
     this.requestTurn = this.#scheduler.requestTurn;
     this.requestNetworkFlush = this.#scheduler.requestNetworkFlush;
+    this.#snapshotTraffic = new SnapshotTraffic(options.limits.snapshotBytesPerSecondMax, clock.now());
     const createReplica = this.#replicaFactory();
     this.#admission = this.#createAdmission(createReplica);
     this.metaReplica = this.#admission.metaReplica;
@@ -174,7 +175,10 @@ export class MultiRaft implements TurnRequests {
     this.#lifecycle = this.#createLifecycle(createReplica);
 
     this.cluster = new ClusterView({
-      node: this,
+      nodeId,
+      runState: this.#runState,
+      checker: this.consistencyChecker,
+      snapshotTraffic: this.#snapshotTraffic,
       labels: options.labels,
       electionTimeoutMs,
       shardMap,
@@ -231,35 +235,29 @@ export class MultiRaft implements TurnRequests {
     return [...this.#scheduler.all];
   }
 
-  /** The number of quiescent replicas. */
+  /** The number of quiescent replicas, for tests. */
   get quiescentCount(): number {
     return this.#quiescence.quiescentCount;
   }
 
-  /** The numbers of entries that all replicas have committed and applied since the process started. */
-  get entryCounts(): EntryCounts {
-    return this.#scheduler.entryCounts;
-  }
-
-  /** The snapshot manager of the meta group. */
-  get snapshots(): SnapshotManager {
-    return this.metaReplica.snapshots;
+  get isStopped(): boolean {
+    return this.#runState.isStopped;
   }
 
   get membership(): Membership {
     return this.#admission.membership;
   }
 
-  /** Sets the address at which this node serves clients, and announces it to the peers. */
   advertiseClientAddress(address: string): void {
     this.#admission.clientAddress = address;
     if (!this.isStopped) this.#options.network.announce();
   }
 
-  /**
-   * Sends a command to split a shard, or to move its replicas or leader, to the shard's last known leader. Delivery is
-   * not guaranteed.
-   */
+  pollConsistency(groupId: number, request: ConsistencyRequest): ConsistencyReply | undefined {
+    const replica = this.find(groupId);
+    return replica && this.consistencyChecker.poll(replica, request);
+  }
+
   sendPlacementCommand(command: ControlMessage): void {
     const leader = this.shardMap.find(command.group)?.leader ?? 0;
     if (leader === this.nodeId) this.#placementCommands.handle(command);
@@ -268,7 +266,7 @@ export class MultiRaft implements TurnRequests {
   }
 
   stop(): void {
-    this.isStopped = true;
+    this.#runState.isStopped = true;
     this.#scheduler.stop();
     this.#ticker?.stop();
     this.consistencyChecker.stop();
@@ -276,18 +274,15 @@ export class MultiRaft implements TurnRequests {
     for (const timer of Object.values(this.#timers)) timer.stop();
   }
 
-  /**
-   * Stops the node permanently after a fatal error: it no longer responds, sends or writes. The process keeps running.
-   */
   fail(cause: unknown): void {
-    if (this.failure !== null || this.isStopped) return;
+    if (this.isStopped) return;
     const rootCause = this.#options.storage.failure() ?? cause;
     const message = rootCause instanceof Error ? rootCause.message : String(rootCause);
     const error = new EraftError('ERAFT_FAILED', `node ${this.nodeId} has failed and stopped: ${message}`, {
       cause: rootCause,
       outcome: 'unknown',
     });
-    this.failure = error;
+    this.#runState.failure = error;
     this.stop();
     this.#options.logger.error('the node has failed', { error: rootCause });
     this.#service?.onFailed(error);
@@ -345,7 +340,6 @@ export class MultiRaft implements TurnRequests {
   #replicaFactory(): (init: ReplicaInit) => Replica {
     const { metaGroupId, storage, snapshotFiles, network, clock, random, logger, limits, times } = this.#options;
     const logUsage = new LogUsage();
-    const snapshotTraffic = new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now());
     const { requestNetworkFlush } = this.#scheduler;
     const fail = (error: unknown) => this.fail(error);
     const peers: PeerView = {
@@ -363,7 +357,7 @@ export class MultiRaft implements TurnRequests {
         random,
         logger,
         limits,
-        snapshotTraffic,
+        snapshotTraffic: this.#snapshotTraffic,
         requestNetworkFlush,
         fail,
       };

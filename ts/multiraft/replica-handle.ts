@@ -9,6 +9,7 @@ import type { ProgressStatus } from '../raft/progress.js';
 import type { Role } from '../raft/ready.js';
 import type { PendingRecord } from './log/staging.js';
 import type { MembershipChanges } from './membership/changes.js';
+import type { SnapshotInfo } from './snapshot/files.js';
 
 /** The state of one Raft group's replica on this node. Reading it has no effects. */
 export interface ReplicaView {
@@ -28,6 +29,11 @@ export interface ReplicaView {
   /** True if `applyNow` would pass more entries to the state machine. */
   readonly hasEntriesToApply: boolean;
   readonly isInstallingSnapshot: boolean;
+  /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
+  readonly snapshotProgress: string;
+  readonly latestSnapshot: SnapshotInfo | null;
+  /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
+  readonly logConflict: string;
   /** The voters and learners at the end of the log, committed or not. */
   readonly latestConf: Configuration;
   /** The voters with full disks, if they prevent this leader from committing. */
@@ -98,7 +104,7 @@ export interface ReplicaHandle extends ReplicaView {
   // ---- For the leader
 
   /** The queue of requested membership changes. */
-  readonly changes: MembershipChanges;
+  readonly changes: Pick<MembershipChanges, 'request' | 'dryRun' | 'failAll' | 'isEmpty'>;
   /** Starts a leadership transfer, by default to the best follower. Returns false if it cannot take over now. */
   transferLeadership(transferee?: ReplicaId): boolean;
 }

@@ -60,7 +60,7 @@ export interface ReplicaTimers {
 
 export interface ReplicaOptions {
   readonly metaGroupId: number;
-  readonly storage: Storage;
+  readonly storage: Pick<Storage, 'log' | 'stateMachine'>;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
@@ -120,7 +120,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #raft: RaftNode;
   readonly #applier: Applier;
   readonly #proposals: Proposals;
-  /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
   #logConflict = '';
   /** The WAL writes that are not durable yet, each with the messages that wait for it. */
   readonly #pendingWrites = new PendingWrites();
@@ -201,7 +200,8 @@ export class Replica implements ReplicaHandle, AppendSource {
       groupId,
       raft,
       applier,
-      storage,
+      log: storage.log,
+      stateMachine: storage.stateMachine,
       logger,
       limits,
       logUsage,
@@ -893,18 +893,16 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#snapshots?.advance();
   }
 
-  /** A warning if the leader's log contradicts this replica's, which Raft rules out. Empty otherwise. */
-  get conflictWarning(): string {
-    if (this.#logConflict === '') return '';
-    return `the leader of shard ${this.groupId} contradicts this node's log: ${this.#logConflict}. If another node was started from an older copy of its data directory, acknowledged writes may now exist only here. Keep this node's data directory, and see eraft recover --dry-run`;
+  get logConflict(): string {
+    return this.#logConflict;
   }
 
-  /** The progress of an incoming snapshot, for the node's status. Empty if no snapshot is being received. */
-  get statusNote(): string {
-    const statusNote = this.#snapshots?.statusNote ?? '';
-    return statusNote === '' || this.groupId === this.#options.metaGroupId
-      ? statusNote
-      : `shard ${this.groupId}: ${statusNote}`;
+  get snapshotProgress(): string {
+    return this.#snapshots?.statusNote ?? '';
+  }
+
+  get latestSnapshot(): SnapshotInfo | null {
+    return this.snapshots.latest;
   }
 
   /** Resets the replica after a snapshot has replaced its state machine and log. */

@@ -53,11 +53,11 @@ const HEADER_BYTES = 16; // little-endian u32s: payload length, tag, status (zer
  * request, and is passed to the handler that is registered for that tag.
  */
 export class StorageResponses {
-  readonly #storage: Storage;
+  readonly #storage: Pick<Storage, 'takeResponses'>;
   readonly #tags: RequestTags;
   #buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
 
-  constructor(storage: Storage, tags: RequestTags) {
+  constructor(storage: Pick<Storage, 'takeResponses'>, tags: RequestTags) {
     this.#storage = storage;
     this.#tags = tags;
   }

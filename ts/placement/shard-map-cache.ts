@@ -189,4 +189,9 @@ export class ShardMapCache {
 }
 
 /** The cache without the members that change it. */
-export type ShardMapView = Readonly<Omit<ShardMapCache, 'digest' | 'merge' | 'onNodeReachable' | 'onNodeUnreachable'>>;
+export type ShardMapView = Readonly<
+  Pick<
+    ShardMapCache,
+    'version' | 'groupCount' | 'find' | 'nodesOf' | 'map' | 'shardOf' | 'hasSplit' | 'shards' | 'isComplete'
+  >
+>;

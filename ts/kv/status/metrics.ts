@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../../base/errors.js';
-import type { SnapshotCounts } from '../../multiraft/snapshot/manager.js';
+import type { SnapshotCounts } from '../../multiraft/snapshot/traffic.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';

@@ -1,7 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { highestLevel } from '../../base/feature-level.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { SnapshotInfo } from '../../multiraft/snapshot/files.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
@@ -30,8 +29,6 @@ interface StatusCollectorDeps {
   readonly certificates: ReadonlySet<TlsContext>;
   readonly vitals: VitalSigns | undefined;
   readonly hasAuth: boolean;
-  readonly latestSnapshot: () => SnapshotInfo | null;
-  readonly consistencyStatus: () => NonNullable<ClusterStatus['consistency']>;
   readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 
@@ -41,12 +38,16 @@ interface StatusCollectorDeps {
  */
 export class StatusCollector {
   /** Returns additional status fields, which the server supplies. */
-  extraFields: () => object = () => ({});
+  #extraFields: () => object = () => ({});
   readonly #deps: StatusCollectorDeps;
   #collectionInFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
 
   constructor(deps: StatusCollectorDeps) {
     this.#deps = deps;
+  }
+
+  setExtraFields(fields: () => object): void {
+    this.#extraFields = fields;
   }
 
   /** A peer or a direct client gets only this node's status. Other clients get the status of all nodes. */
@@ -63,7 +64,7 @@ export class StatusCollector {
     const { nodeId, statusNote, isStopped } = cluster;
     const replica = cluster.metaReplica;
     const { logBytes, storeBytes, diskFull } = cluster.progress;
-    const snapshot = isStopped ? null : this.#deps.latestSnapshot();
+    const snapshot = isStopped ? null : cluster.metaReplica.latestSnapshot;
     const labels = cluster.labelsOf(nodeId);
     // The note is a warning for the operator, or the progress of an incoming snapshot.
     const problem = statusNote === '' ? {} : { problem: statusNote };
@@ -95,7 +96,7 @@ export class StatusCollector {
       ...problem,
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
-      ...this.extraFields(),
+      ...this.#extraFields(),
       peers: this.#peerStatuses(),
     };
   }
@@ -158,7 +159,7 @@ export class StatusCollector {
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
-      consistency: this.#deps.consistencyStatus(),
+      consistency: this.#deps.cluster.consistency,
     };
   }
 

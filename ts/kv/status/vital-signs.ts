@@ -29,7 +29,7 @@ interface VitalSignsDeps {
   readonly cluster: ClusterView;
   readonly clock: Clock;
   readonly counters: Counters;
-  readonly storage: Storage;
+  readonly storage: Pick<Storage, 'stats'>;
   readonly dir: string;
 }
 

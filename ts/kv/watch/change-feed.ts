@@ -2,7 +2,6 @@ import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import { isUnhealthy } from '../../multiraft/disk-health.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -105,7 +104,7 @@ export class ChangeFeed {
   /** True if this replica is a follower whose disk is full or stalled, so that it cannot apply its leader's entries. */
   get isStalled(): boolean {
     const { role, leader } = this.#replica;
-    return isUnhealthy(this.#replica.status().health) && role !== 'leader' && leader !== 0;
+    return this.#replica.isDiskUnhealthy && role !== 'leader' && leader !== 0;
   }
 
   /**

@@ -1,6 +1,6 @@
 import type { Logger } from '../../base/logger.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { Storage, StorageProgress } from '../../storage/index.js';
+import type { LogStore, StateMachine, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
 import { compactionIndex, exceedsLogLimits, type LogUsage } from './retention.js';
@@ -24,7 +24,8 @@ export interface LogCompactorOptions {
   readonly groupId: number;
   readonly raft: RaftNode;
   readonly applier: Applier;
-  readonly storage: Storage;
+  readonly log: LogStore;
+  readonly stateMachine: StateMachine;
   readonly logger: Logger;
   readonly limits: NodeLimits;
   /** The combined log size of all replicas on this node, to which the log limits apply. */
@@ -62,7 +63,7 @@ export class LogCompactor {
    */
   maybeCompact(now: number, disk: DiskState, isQuiescent: boolean, snapshots = NO_SNAPSHOT_RETENTION): void {
     const { logBytes, diskFull } = disk;
-    const { groupId, raft, applier, storage, limits, logUsage: nodeUsage } = this.#options;
+    const { groupId, raft, applier, log, stateMachine, limits, logUsage: nodeUsage } = this.#options;
     // `installing` is true while a snapshot is replacing the log.
     if (raft.installing || (!diskFull && now - this.#lastCheckAt < CHECK_INTERVAL_MS)) return;
     if (isQuiescent && !this.#needsCheck(disk)) return;
@@ -70,10 +71,10 @@ export class LogCompactor {
     this.#lastFlushCount = disk.flushCount;
     // The storage engine compacts in the background. Tell the Raft core how far the engine has got with earlier
     // requests.
-    const compacted = Math.min(storage.log.compactedIndex(groupId), applier.applied);
+    const compacted = Math.min(log.compactedIndex(groupId), applier.applied);
     if (compacted >= raft.firstIndex) this.#onCompacted(compacted);
     this.#updateUsage(raft.logBytes, raft.lastIndex - raft.firstIndex + 1);
-    const flushedIndex = storage.stateMachine.flushedIndex(groupId);
+    const flushedIndex = stateMachine.flushedIndex(groupId);
     const isRequested = this.#requestedIndex > 0;
     const { retainAfterIndex, logLimitFactor } = snapshots;
     const target = compactionIndex({
@@ -86,15 +87,14 @@ export class LogCompactor {
       isRequested,
     });
     // `compact` wakes a background thread, so a quiescent replica calls it only if the target has advanced.
-    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget))
-      storage.log.compact(groupId, target);
+    if (target >= raft.firstIndex && (!isQuiescent || target > this.#compactionTarget)) log.compact(groupId, target);
     this.#compactionTarget = Math.max(this.#compactionTarget, target);
     if (flushedIndex >= this.#requestedIndex) this.#requestedIndex = 0;
     const isTooLong = exceedsLogLimits(Math.max(logBytes, nodeUsage.bytes), nodeUsage.entries, limits);
     if (!isTooLong && !isRequested) return;
     if (now - nodeUsage.lastFlushRequestAt < FLUSH_INTERVAL_MS || flushedIndex >= applier.applied) return;
     nodeUsage.lastFlushRequestAt = now;
-    storage.stateMachine.flush();
+    stateMachine.flush();
   }
 
   /** Removes this replica from the node's totals. */

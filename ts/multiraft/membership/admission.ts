@@ -41,7 +41,10 @@ export interface AdmissionOptions {
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
-  readonly storage: Storage;
+  readonly storage: Pick<
+    Storage,
+    'log' | 'stateMachine' | 'identity' | 'incarnations' | 'recoveredGroups' | 'markInitialized' | 'setRepaired'
+  >;
   readonly network: Network;
   readonly clock: Clock;
   readonly random: Random;
@@ -111,7 +114,12 @@ export class Admission {
       index: joinResult?.index ?? recovered.confIndex,
     });
     this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId);
-    this.#persistence = new MembershipPersistence({ metaGroupId, storage, clock, membership: this.membership });
+    this.#persistence = new MembershipPersistence({
+      metaGroupId,
+      log: storage.log,
+      clock,
+      membership: this.membership,
+    });
     this.#warnings = new MembershipWarnings(this.membership, options.peerTable, options.logger);
     if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {

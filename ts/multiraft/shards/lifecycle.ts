@@ -21,7 +21,10 @@ export interface ReplicaLifecycleOptions {
   readonly nodeId: number;
   readonly metaGroupId: number;
   readonly build: Build;
-  readonly storage: Storage;
+  readonly storage: Pick<
+    Storage,
+    'log' | 'stateMachine' | 'recoveredGroups' | 'tombstones' | 'hasUnreportedSplitChild' | 'removeReplica'
+  >;
   readonly tags: RequestTags;
   readonly clock: Clock;
   readonly logger: Logger;

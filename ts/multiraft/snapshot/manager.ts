@@ -66,31 +66,6 @@ export interface SnapshotTarget {
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }
 
-/** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
-export interface SnapshotCounts {
-  /**
-   * The log index of the latest snapshot of the meta group (the Raft group with the cluster's metadata), or 0 if there
-   * is none.
-   */
-  readonly snapshotIndex: number;
-  /** The size of the meta group's latest snapshot, or 0 if there is none. */
-  readonly snapshotBytes: number;
-  /** The number of snapshots that this node is sending now, over all of its replicas. */
-  readonly snapshotStreams: number;
-  /** One while any replica on this node is installing a snapshot, otherwise zero. */
-  readonly snapshotInstalling: 0 | 1;
-  /** Cumulative: the snapshots created. */
-  readonly snapshotsCreated: number;
-  /** Cumulative: the snapshots sent to other nodes. */
-  readonly snapshotsSent: number;
-  /** Cumulative: the snapshots received and installed. */
-  readonly snapshotsInstalled: number;
-  /** Cumulative: the snapshot bytes sent. */
-  readonly snapshotSentBytes: number;
-  /** Cumulative: the snapshot bytes received. */
-  readonly snapshotReceivedBytes: number;
-}
-
 /** A pending request for a snapshot at `minIndex` or later. */
 interface CreateRequest {
   readonly minIndex: number;
@@ -147,25 +122,6 @@ export class SnapshotManager {
   /** The most recently created or received snapshot, or null if there is none. */
   get latest(): SnapshotInfo | null {
     return this.files.latest();
-  }
-
-  /**
-   * Returns the node's metrics, except for `snapshotInstalling`, which only the Raft core tracks. Called only on the
-   * meta group's replica. `latest` is its latest snapshot, or null if there is none or the storage engine is no longer
-   * available.
-   */
-  counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
-    const { snapshotTraffic } = this.#options;
-    return {
-      snapshotIndex: latest?.index ?? 0,
-      snapshotBytes: latest?.bytes ?? 0,
-      snapshotStreams: snapshotTraffic.streams,
-      snapshotsCreated: snapshotTraffic.created,
-      snapshotsSent: snapshotTraffic.sent,
-      snapshotsInstalled: snapshotTraffic.installed,
-      snapshotSentBytes: snapshotTraffic.sentBytes,
-      snapshotReceivedBytes: snapshotTraffic.receivedBytes,
-    };
   }
 
   /**

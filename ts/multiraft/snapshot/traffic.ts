@@ -1,3 +1,30 @@
+import type { SnapshotInfo } from './files.js';
+
+/** Snapshot metrics. The cumulative ones are totals of all replicas on this node since the process started. */
+export interface SnapshotCounts {
+  /**
+   * The log index of the latest snapshot of the meta group (the Raft group with the cluster's metadata), or 0 if there
+   * is none.
+   */
+  readonly snapshotIndex: number;
+  /** The size of the meta group's latest snapshot, or 0 if there is none. */
+  readonly snapshotBytes: number;
+  /** The number of snapshots that this node is sending now, over all of its replicas. */
+  readonly snapshotStreams: number;
+  /** One while any replica on this node is installing a snapshot, otherwise zero. */
+  readonly snapshotInstalling: 0 | 1;
+  /** Cumulative: the snapshots created. */
+  readonly snapshotsCreated: number;
+  /** Cumulative: the snapshots sent to other nodes. */
+  readonly snapshotsSent: number;
+  /** Cumulative: the snapshots received and installed. */
+  readonly snapshotsInstalled: number;
+  /** Cumulative: the snapshot bytes sent. */
+  readonly snapshotSentBytes: number;
+  /** Cumulative: the snapshot bytes received. */
+  readonly snapshotReceivedBytes: number;
+}
+
 /** The token bucket's capacity, in milliseconds of the rate. */
 const BURST_MS = 100;
 
@@ -22,6 +49,20 @@ export class SnapshotTraffic {
     this.#burstBytes = this.#bytesPerMs * BURST_MS;
     this.#allowance = this.#burstBytes;
     this.#refilledAt = now;
+  }
+
+  /** `latest` is the meta group's latest snapshot, or null if there is none or the storage engine is closed. */
+  counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
+    return {
+      snapshotIndex: latest?.index ?? 0,
+      snapshotBytes: latest?.bytes ?? 0,
+      snapshotStreams: this.streams,
+      snapshotsCreated: this.created,
+      snapshotsSent: this.sent,
+      snapshotsInstalled: this.installed,
+      snapshotSentBytes: this.sentBytes,
+      snapshotReceivedBytes: this.receivedBytes,
+    };
   }
 
   /** Returns whether a chunk may be sent now. A chunk may overdraw the allowance, which delays the following ones. */
