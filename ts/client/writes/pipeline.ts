@@ -194,9 +194,7 @@ export class WritePipeline extends Pipeline {
   }
 
   #send(batch: SessionBatch): void {
-    batch.isInFlight = true;
-    batch.followsGap = false;
-    batch.sentAt = this.turn.now();
+    batch.markSent(this.turn.now());
     this.countInflight(1, batch.frame.length);
     const deadline = latestDeadline(batch.contents.calls);
     // The deadline is 0 if no caller is waiting any more.
@@ -222,8 +220,7 @@ export class WritePipeline extends Pipeline {
       (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
-    batch.isInFlight = false;
-    this.countInflight(-1, batch.frame.length);
+    this.#onAnswered(batch);
     this.turn.scheduleEnd();
     this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
     if (batch.hasLeftSession) return;
@@ -232,6 +229,11 @@ export class WritePipeline extends Pipeline {
     else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
       this.#onSessionUnknown(batch);
     else this.#onApplied(batch, result);
+  }
+
+  #onAnswered(batch: SessionBatch): void {
+    batch.markAnswered();
+    this.countInflight(-1, batch.frame.length);
   }
 
   #onApplied(batch: SessionBatch, result: ResultReader): void {
@@ -294,35 +296,35 @@ export class WritePipeline extends Pipeline {
   }
 
   onBatchRejected(batch: SessionBatch, error: EraftError): void {
-    this.countInflight(-1, batch.frame.length);
+    this.#onAnswered(batch);
     if (batch.hasLeftSession) return;
-    if (error.code === 'ERAFT_SEQUENCE_GAP') {
-      this.#onSequenceGap(batch);
-      return;
-    }
-    if (error.code === 'ERAFT_WRONG_SHARD' && batch.certainlyNotProposed) {
-      this.#onStaleRoute(batch);
-      return;
-    }
+    const action = actionAfterRejection(error, this.group, batch.maybeProposed, batch.session.isExpired);
+    // These two are part of normal operation, and are not recorded as failures.
+    if (action !== 'resend-in-order' && action !== 'reroute') this.#recordFailure(batch, error);
+    if (action === 'resend-in-order') this.#onSequenceGap(batch);
+    else if (action === 'reroute') this.#onStaleRoute(batch);
+    else if (action === 'end-session') this.#onSessionUnknown(batch);
+    else if (action === 'fail') this.#rejectBatch(batch, error);
+    else if (action === 'isolate-shard') this.#onBlocked(batch, error.shard);
+    else this.retryLater(error);
+    if (error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE') this.#dropIfAbandoned(batch);
+  }
+
+  #recordFailure(batch: SessionBatch, error: EraftError): void {
     this.lastError = error;
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
       this.#sendWindow.onCongestion(batch.sentAt, this.turn.now());
-    if (error.outcome !== 'not-applied') batch.maybeProposed = true;
-    // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
-    const isUnresolvable = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
-    // `error.shard` is set if the batch is a cross-shard transaction that could not lock its keys in that shard.
-    if (batch.session.isExpired || isUnresolvable || error.code === 'ERAFT_SESSION_EXPIRED')
-      this.#onSessionUnknown(batch);
-    else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
-    else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
-    else this.retryLater(error);
-    // If no caller waits for a blocked batch, take it out of its session. Requeuing drops its calls, which are all
-    // settled. Otherwise it could delay later batches for as long as a shard is unavailable.
-    const isStuck = error.code === 'ERAFT_KEY_LOCKED' || error.code === 'ERAFT_UNAVAILABLE';
-    if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !isAwaited(batch.contents.calls)) {
-      this.#requeueFrom(batch);
-      this.turn.scheduleEnd();
-    }
+    if (error.outcome !== 'not-applied') batch.markOutcomeUnknown();
+  }
+
+  /**
+   * Takes a blocked batch out of its session if no caller waits for it. Otherwise it could delay later batches for as
+   * long as a shard is unavailable.
+   */
+  #dropIfAbandoned(batch: SessionBatch): void {
+    if (batch.hasLeftSession || !batch.certainlyNotProposed || isAwaited(batch.contents.calls)) return;
+    this.#requeueFrom(batch); // Requeuing drops the batch's calls, which are all settled.
+    this.turn.scheduleEnd();
   }
 
   /**
@@ -332,7 +334,12 @@ export class WritePipeline extends Pipeline {
    * instead.
    */
   #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
-    batch.onRejected(new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction'));
+    this.#onAnswered(batch);
+    if (batch.hasLeftSession) return;
+    this.lastError = new EraftError('ERAFT_KEY_LOCKED', 'some of the keys are locked by a cross-shard transaction');
+    if (batch.session.isExpired) this.#onSessionUnknown(batch);
+    else this.retryLater(this.lastError);
+    this.#dropIfAbandoned(batch);
     if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
       if (markBlockedCalls(batch.contents.calls, result)) this.#onBlocked(batch);
@@ -362,6 +369,7 @@ export class WritePipeline extends Pipeline {
   }
 
   onBatchLost(batch: SessionBatch): void {
+    batch.markOutcomeUnknown();
     this.countInflight(-1, batch.frame.length);
     if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
@@ -371,7 +379,7 @@ export class WritePipeline extends Pipeline {
    * will be at the end of the turn.
    */
   #onSequenceGap(batch: SessionBatch): void {
-    batch.followsGap = true;
+    batch.markFollowsGap();
     if (batch.session.isExpired) this.#onSessionUnknown(batch);
     else if (this.isDetached && batch.certainlyNotProposed) this.#returnBlocked(this.#takeWritesFrom(batch));
     else if (batch.session.batches[0] === batch) this.retryLater();
@@ -484,6 +492,28 @@ export class WritePipeline extends Pipeline {
 }
 
 /**
+ * Decides what happens to a batch for `group` after a node has rejected a copy of it.
+ *
+ * @param wasInDoubt - True if an earlier copy may have reached the log.
+ */
+export function actionAfterRejection(
+  error: EraftError,
+  group: number,
+  wasInDoubt: boolean,
+  isSessionExpired: boolean,
+): 'resend-in-order' | 'reroute' | 'end-session' | 'fail' | 'isolate-shard' | 'retry' {
+  if (error.code === 'ERAFT_SEQUENCE_GAP') return 'resend-in-order';
+  if (error.code === 'ERAFT_WRONG_SHARD' && !wasInDoubt) return 'reroute';
+  if (error.code === 'ERAFT_SESSION_EXPIRED' || isSessionExpired) return 'end-session';
+  const isInDoubt = wasInDoubt || error.outcome !== 'not-applied';
+  // Without permission, no retry can reach the log, so the outcome of an earlier copy stays unknown.
+  if (error.code === 'ERAFT_FORBIDDEN' && isInDoubt) return 'end-session';
+  if (!error.retryable && !isInDoubt && !isNodeFailure(error)) return 'fail';
+  // `error.shard` is set if the batch is a cross-shard transaction that could not lock its keys in that shard.
+  return error.shard !== undefined && error.shard !== group ? 'isolate-shard' : 'retry';
+}
+
+/**
  * Converts a registration timeout into an error that reports the waiting writes as not applied, since they were never
  * sent.
  */
@@ -494,7 +524,7 @@ function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftErr
 
 /**
  * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
- * still reach the log.
+ * still reach the log. Its state changes only through the `mark` methods.
  */
 class SessionBatch implements ResponseHandler, WriteLocation {
   readonly responseKind = FRAME.writeReply;
@@ -505,14 +535,15 @@ class SessionBatch implements ResponseHandler, WriteLocation {
   readonly frame: Buffer;
   /** The shard's key range and group, as the client knew them when it routed the batch's calls. */
   readonly shard: Shard;
-  /** True if a copy was sent on the current connection and has no response yet. */
-  isInFlight = false;
+  /**
+   * The state of the last copy. `in-flight`: it was sent on the current connection and has no response yet.
+   * `follows-gap`: it was rejected because it arrived before an earlier batch of the session.
+   */
+  lastCopy: 'in-flight' | 'follows-gap' | 'ended' = 'ended';
   /** The time at which the last copy was sent. */
   sentAt = 0;
   /** True if a copy was lost or failed with an unknown outcome, so that it may be in the Raft log now or later. */
   maybeProposed = false;
-  /** True if the last copy was rejected because it arrived before an earlier batch of the session. */
-  followsGap = false;
   /** True once the batch is removed from its session. Later responses to its copies are ignored. */
   hasLeftSession = false;
 
@@ -524,6 +555,32 @@ class SessionBatch implements ResponseHandler, WriteLocation {
     this.frame = frame;
     this.shard = shard;
     for (const call of contents.calls) call.location = this;
+  }
+
+  markSent(now: number): void {
+    this.lastCopy = 'in-flight';
+    this.sentAt = now;
+  }
+
+  markAnswered(): void {
+    this.lastCopy = 'ended';
+  }
+
+  markFollowsGap(): void {
+    this.lastCopy = 'follows-gap';
+  }
+
+  markOutcomeUnknown(): void {
+    this.lastCopy = 'ended';
+    this.maybeProposed = true;
+  }
+
+  markLeftSession(): void {
+    this.hasLeftSession = true;
+  }
+
+  get isInFlight(): boolean {
+    return this.lastCopy === 'in-flight';
   }
 
   /**
@@ -555,13 +612,10 @@ class SessionBatch implements ResponseHandler, WriteLocation {
   }
 
   onRejected(error: EraftError): void {
-    this.isInFlight = false;
     this.#pipeline.onBatchRejected(this, error);
   }
 
   onLost(): void {
-    this.isInFlight = false;
-    this.maybeProposed = true;
     this.#pipeline.onBatchLost(this);
   }
 }
@@ -620,9 +674,9 @@ class WriteSession implements SessionCredentials {
         isEarlierInFlight = true;
         continue;
       }
-      // A `followsGap` batch was rejected for overtaking an earlier one. Resending it while an earlier batch is in
+      // A `follows-gap` batch was rejected for overtaking an earlier one. Resending it while an earlier batch is in
       // flight could repeat that, so skip it, unless this loop has just resent an earlier batch for it to follow.
-      if (batch.followsGap && isEarlierInFlight && !hasResent) continue;
+      if (batch.lastCopy === 'follows-gap' && isEarlierInFlight && !hasResent) continue;
       hasResent = true;
       yield batch;
     }
@@ -637,7 +691,7 @@ class WriteSession implements SessionCredentials {
   removeFrom(from: SessionBatch): SessionBatch[] {
     const index = this.batches.indexOf(from);
     const removed = index < 0 ? [] : this.batches.splice(index);
-    for (const batch of removed) batch.hasLeftSession = true;
+    for (const batch of removed) batch.markLeftSession();
     return removed;
   }
 }
@@ -677,7 +731,7 @@ class WriteSessions {
 
   removeBatch(batch: SessionBatch): void {
     batch.session.remove(batch);
-    batch.hasLeftSession = true;
+    batch.markLeftSession();
     if (batch.session !== this.current) this.retire(batch.session);
   }
 }
