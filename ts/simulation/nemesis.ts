@@ -26,16 +26,16 @@ export class Nemesis {
     this.#addNode = addNode;
   }
 
-  /** Starts faults until the virtual time `until`. Resolves when all of them have healed. */
-  async injectFaults(until: number): Promise<void> {
-    const { prng, time, settings, trace } = this.#world;
+  /** Starts faults of the given kinds until the virtual time `until`. Resolves when all of them have healed. */
+  async injectFaults(kinds: readonly Fault[], until: number): Promise<void> {
+    const { prng, time, trace } = this.#world;
     const faults: Promise<void>[] = [];
     for (;;) {
       await this.#world.sleep(Math.min(prng.exponential(FAULT_INTERVAL_MS), until - time.now() + 1));
       if (time.now() >= until) break;
       const running = this.#runningNodes;
-      if (running.length === 0 || settings.faults.length === 0) continue;
-      const fault = prng.pick(settings.faults);
+      if (running.length === 0 || kinds.length === 0) continue;
+      const fault = prng.pick(kinds);
       if (fault === 'replace' && this.#isReplacing) continue;
       const leader = running.find(({ process }) => process?.node.service.role === 'leader');
       const victim = leader !== undefined && prng.chance(0.3) ? leader : prng.pick(running);

@@ -20,6 +20,7 @@ export class ObservedMachine implements StateMachine {
   readonly tracked: TrackedMachine;
   /** True if commands may be applied while a snapshot is being written. */
   readonly concurrentSnapshot: boolean;
+  readonly counts = { snapshots: 0, restores: 0 };
   readonly #world: World;
   readonly #oracle: Oracle;
 
@@ -47,7 +48,7 @@ export class ObservedMachine implements StateMachine {
   }
 
   snapshot(): AsyncIterable<Bytes> {
-    this.#world.counts.snapshots += 1;
+    this.counts.snapshots += 1;
     try {
       return this.#delayedPieces(this.tracked.appliedCount, snapshotChecked(this.tracked.machine));
     } catch (cause) {
@@ -56,9 +57,8 @@ export class ObservedMachine implements StateMachine {
   }
 
   async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    const { counts, trace } = this.#world;
-    counts.restores += 1;
-    trace.recordEvent(`${this.tracked.name} restores a snapshot`);
+    this.counts.restores += 1;
+    this.#world.trace.recordEvent(`${this.tracked.name} restores a snapshot`);
     // Consume the prepended piece. The application then reads the remaining ones from the same stream.
     const { value } = await pieces[Symbol.asyncIterator]().next();
     this.tracked.appliedCount = Number(Buffer.from(value).toString());

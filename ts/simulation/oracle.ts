@@ -9,7 +9,7 @@ import {
 } from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
-import { COMMAND_ID_BYTES } from './options.js';
+import { COMMAND_ID_BYTES, type Settings } from './options.js';
 import type { World } from './world.js';
 
 /** An instance of the application's state machine (*machine* for short), with what the oracle knows about it. */
@@ -35,6 +35,9 @@ interface BatchOutcome {
  */
 export class Oracle {
   readonly #world: World;
+  readonly #newMachine: () => StateMachine;
+  readonly #invariant: Settings['invariant'];
+  readonly #state: Settings['state'];
   readonly #reference: TrackedMachine;
   /** Keyed by the number of commands applied before the batch. */
   readonly #batchOutcomes = new Map<number, BatchOutcome>();
@@ -42,8 +45,16 @@ export class Oracle {
   readonly #states = new Map<number, string>();
   readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
 
-  constructor(world: World) {
+  constructor(
+    world: World,
+    newMachine: () => StateMachine,
+    invariant: Settings['invariant'],
+    state: Settings['state'],
+  ) {
     this.#world = world;
+    this.#newMachine = newMachine;
+    this.#invariant = invariant;
+    this.#state = state;
     this.#reference = this.createMachine(/* name in failure messages */ 'a machine');
   }
 
@@ -53,7 +64,7 @@ export class Oracle {
   }
 
   createMachine(name: string): TrackedMachine {
-    const machine = this.#world.settings.stateMachine();
+    const machine = this.#newMachine();
     assertStateMachine(machine);
     if (machine === this.#reference?.machine)
       throw new TypeError('stateMachine must return a new instance on every call');
@@ -105,7 +116,7 @@ export class Oracle {
    * data to compare, checks that the data equals the reference's after the same number of commands.
    */
   checkState(tracked: TrackedMachine): void {
-    const { invariant, state } = this.#world.settings;
+    const [invariant, state] = [this.#invariant, this.#state];
     const { name, machine, appliedCount } = tracked;
     try {
       const verdict: unknown = invariant?.(machine);
@@ -172,7 +183,7 @@ export class Oracle {
   }
 
   async #stateOf(tracked: TrackedMachine): Promise<string> {
-    const { state } = this.#world.settings;
+    const state = this.#state;
     if (state !== undefined) return formatValue(state(tracked.machine));
     const bytes = Buffer.concat(await this.#snapshotPieces(tracked));
     return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;

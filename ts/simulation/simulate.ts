@@ -2,8 +2,7 @@
 // and in virtual time.
 //
 // simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects
-// faults, and oracle.ts checks the results. world.ts holds what they all share, such as the settings and the virtual
-// time.
+// faults, and oracle.ts checks the results. world.ts holds the virtual time, PRNG and network that they share.
 //
 // The simulator that tests eraft itself is separate (test/simulation), but reuses parts of this module. This module may
 // import ts/state-machine and the layers below it.
@@ -11,6 +10,7 @@ import type { StateMachine } from '../state-machine/state-machine.js';
 import { Nemesis } from './nemesis.js';
 import { resolveSettings, type SimulationOptions, type SimulationReport } from './options.js';
 import { Oracle } from './oracle.js';
+import { Prng } from './prng.js';
 import { type BootstrapOptions, SimulatedNode, TIMEOUT_MS } from './simulated-node.js';
 import { Workload } from './workload.js';
 import { World } from './world.js';
@@ -42,13 +42,19 @@ const RECOVERY_TIMEOUT_MS = 120_000;
  * }
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
-  const world: World = new World(resolveSettings(options));
-  const { seed, nodes: nodeCount, durationMs } = world.settings;
-  const oracle = new Oracle(world);
-  const workload = new Workload(world, oracle);
+  const settings = resolveSettings(options);
+  const { seed, nodes: nodeCount, durationMs, commandBytesMax } = settings;
+  const world: World = new World(seed, settings.log);
+  const oracle = new Oracle(world, () => settings.stateMachine(), settings.invariant, settings.state);
+  // The application's `command` and `query` functions have a separate random stream.
+  const userPrng = new Prng(seed, 'user');
+  const nextQuery = settings.query?.bind(settings, userPrng);
+  const workload = new Workload(world, oracle, () => settings.command(userPrng), nextQuery, commandBytesMax);
+  const allNodes: SimulatedNode[] = []; // Unlike `nodes`, this keeps the nodes that were replaced.
   const nodes = new Set<SimulatedNode>();
   const addNode = (bootstrap: BootstrapOptions): SimulatedNode => {
-    const node = new SimulatedNode(world, oracle, workload, bootstrap);
+    const node = new SimulatedNode(world, oracle, workload, bootstrap, commandBytesMax);
+    allNodes.push(node);
     nodes.add(node);
     return node;
   };
@@ -63,7 +69,7 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     const peers = Object.fromEntries(ids.map((id) => [id, `node-${id}:2470`]));
     for (const id of ids) await addNode({ id, peers }).start();
     await catchUp();
-    await nemesis.injectFaults(world.time.now() + durationMs);
+    await nemesis.injectFaults(settings.faults, world.time.now() + durationMs);
     workload.isStopped = true;
     // Commands whose callers have timed out may still be applied, so wait until no command has been applied for
     // `TIMEOUT_MS`.
@@ -87,6 +93,12 @@ export async function simulate<M extends StateMachine>(options: SimulationOption
     // `destroy` queues tasks that wait for real I/O or threads, and `runUntilIdle` runs them.
     await Promise.all([...[...nodes].map((node) => node.destroy()), world.runUntilIdle()]);
   }
+  const counts = { ...workload.counts, snapshots: 0, restores: 0, transfers: 0 };
+  for (const { transfers } of allNodes) counts.transfers += transfers;
+  for (const { snapshots, restores } of allNodes.flatMap((node) => node.machineCounts)) {
+    counts.snapshots += snapshots;
+    counts.restores += restores;
+  }
   // `trace` is a hash of all events, and so is equal for identical runs.
-  return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...world.counts, faults: nemesis.counts };
+  return { seed, trace: world.trace.hash, applied: oracle.appliedCount, ...counts, faults: nemesis.counts };
 }

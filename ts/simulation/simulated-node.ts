@@ -37,19 +37,25 @@ export class SimulatedNode {
   process: Process | null = null;
   /** True while the node's disk makes no progress. */
   isStalled = false;
+  /** The number of snapshots that the node's ended processes have installed. */
+  transfers = 0;
+  /** The counts of the state machine of each process so far. */
+  readonly machineCounts: ObservedMachine['counts'][] = [];
   readonly #world: World;
   readonly #oracle: Oracle;
   readonly #workload: Workload;
   readonly #bootstrap: BootstrapOptions;
+  readonly #commandBytesMax: number;
   readonly #memoryDiskName = `simulation-${randomUUID()}`;
   #storage: Storage | null = null;
   #network: MemoryNetwork | null = null;
 
-  constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions) {
+  constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions, commandBytesMax: number) {
     this.#world = world;
     this.#oracle = oracle;
     this.#workload = workload;
     this.#bootstrap = bootstrap;
+    this.#commandBytesMax = commandBytesMax;
   }
 
   async start(): Promise<void> {
@@ -65,7 +71,7 @@ export class SimulatedNode {
     };
     const node = await KvNode.open({
       ...this.#bootstrap,
-      ...scaledDownOptions(world.settings.commandBytesMax),
+      ...scaledDownOptions(this.#commandBytesMax),
       environment: {
         clock,
         unixMs: () => world.time.unixMs(),
@@ -76,7 +82,8 @@ export class SimulatedNode {
     });
     // Wraps the application's state machine, so that the oracle compares every call with a reference instance.
     const stateMachine = new ObservedMachine(world, this.#oracle, `node ${this.id}`);
-    const runtime = new StateMachineRuntime(node, {
+    this.machineCounts.push(stateMachine.counts);
+    const runtime = new StateMachineRuntime(node.service, node.events, (onApplied) => node.applyEagerly(onApplied), {
       // In production, `keepAliveClock` is for timers that keep the process from exiting. That does not matter here.
       ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: SNAPSHOT_CHUNK_BYTES },
@@ -103,8 +110,8 @@ export class SimulatedNode {
     const [process, storage] = [this.process, this.#storage];
     this.process = null;
     this.#storage = null;
-    // Add the installed snapshots to the run's total now, because the node's metrics are lost with its process.
-    this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
+    // Add the installed snapshots to the total now, because the node's metrics are lost with its process.
+    this.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
     storage?.crash(this.#world.prng.nextSeed());
     await this.#world.runInRealTime(

@@ -1,9 +1,8 @@
-import { assertBytes, copyBytes } from '../base/bytes.js';
+import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import { COMMAND_ID_BYTES } from './options.js';
 import type { Oracle } from './oracle.js';
-import { Prng } from './prng.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
@@ -17,16 +16,26 @@ export const COMMANDS_IN_FLIGHT_MAX = CALLERS_PER_NODE * CONCURRENT_PROPOSALS_MA
 /** Simulated callers on every node, which propose commands, run queries and check the responses. */
 export class Workload {
   isStopped = false;
+  readonly counts = { acknowledged: 0, completedQueries: 0 };
   readonly #world: World;
   readonly #oracle: Oracle;
-  /** A separate random stream for the application's `command` and `query` functions. */
-  readonly #userPrng: Prng;
+  readonly #nextCommand: () => Bytes;
+  readonly #nextQuery: (() => unknown) | undefined;
+  readonly #commandBytesMax: number;
   #lastCommandId = 0;
 
-  constructor(world: World, oracle: Oracle) {
+  constructor(
+    world: World,
+    oracle: Oracle,
+    nextCommand: () => Bytes,
+    nextQuery: (() => unknown) | undefined,
+    commandBytesMax: number,
+  ) {
     this.#world = world;
     this.#oracle = oracle;
-    this.#userPrng = new Prng(world.settings.seed, 'user');
+    this.#nextCommand = nextCommand;
+    this.#nextQuery = nextQuery;
+    this.#commandBytesMax = commandBytesMax;
   }
 
   /** Starts the callers of one process. They stop when the process ends. */
@@ -35,11 +44,11 @@ export class Workload {
   }
 
   async #runCaller(runtime: StateMachineRuntime, clock: ProcessClock): Promise<void> {
-    const { prng, settings } = this.#world;
+    const { prng } = this.#world;
     for (;;) {
       await new Promise<void>((resolve) => clock.after(prng.exponential(THINK_TIME_MS), resolve));
       if (this.isStopped) return;
-      if (settings.query !== undefined && prng.chance(0.3)) await this.#query(runtime, settings.query(this.#userPrng));
+      if (this.#nextQuery !== undefined && prng.chance(0.3)) await this.#query(runtime, this.#nextQuery());
       else
         await Promise.all(
           Array.from({ length: 1 + prng.below(CONCURRENT_PROPOSALS_MAX) }, () => this.#propose(runtime)),
@@ -48,14 +57,13 @@ export class Workload {
   }
 
   async #propose(runtime: StateMachineRuntime): Promise<void> {
-    const { settings, counts } = this.#world;
-    const command = settings.command(this.#userPrng);
+    const command = this.#nextCommand();
     assertBytes(command, 'command');
     const commandWithId = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
     const bytes = commandWithId.length - COMMAND_ID_BYTES;
-    if (bytes > settings.commandBytesMax)
+    if (bytes > this.#commandBytesMax)
       throw new RangeError(
-        `a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`,
+        `a command has ${bytes} bytes, more than commandBytesMax (${this.#commandBytesMax}). Raise commandBytesMax`,
       );
     const id = ++this.#lastCommandId;
     commandWithId.writeUInt32LE(id);
@@ -63,7 +71,7 @@ export class Workload {
       // The simulator's wrapper around the state machine returns each command's id as its result.
       const result = await runtime.propose(commandWithId);
       if (result !== id) this.#world.fail('consistency', `command ${id} received the result of command ${result}`);
-      counts.acknowledged += 1;
+      this.counts.acknowledged += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       if (error.outcome === 'not-applied') this.#oracle.recordOutcome(id, 'refused');
@@ -81,7 +89,7 @@ export class Workload {
           'consistency',
           `a linearizable query observed ${observedCount} commands, but ${minCount} were applied before it started`,
         );
-      this.#world.counts.completedQueries += 1;
+      this.counts.completedQueries += 1;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
     }

@@ -3,7 +3,6 @@ import { setImmediate } from '../base/timers.js';
 import { MemoryHub } from '../transport/memory-network.js';
 import { type SimulationCheck, SimulationFailure } from './failure.js';
 import { NetworkFaults } from './network-faults.js';
-import type { Settings } from './options.js';
 import { Prng } from './prng.js';
 import { Trace } from './trace.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
@@ -16,7 +15,6 @@ const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0
  * event, so async code takes no virtual time.
  */
 export class World {
-  readonly settings: Settings;
   readonly time = new VirtualTime();
   readonly prng: Prng;
   /** Records the events of the run, as a hash and optionally as log lines. */
@@ -24,15 +22,14 @@ export class World {
   readonly networkFaults: NetworkFaults;
   /** The in-memory network that connects the nodes. */
   readonly hub: MemoryHub;
-  /** The statistics of the run. `SimulationReport` in options.ts describes each one. */
-  readonly counts = { acknowledged: 0, completedQueries: 0, snapshots: 0, restores: 0, transfers: 0 };
+  readonly #seed: number;
   readonly #realTimeTasks: (() => Promise<void>)[] = [];
   #failure: { readonly error: unknown } | null = null;
 
-  constructor(settings: Settings) {
-    this.settings = settings;
-    this.prng = new Prng(settings.seed, 'world');
-    this.trace = new Trace(() => this.time.now(), settings.log ?? null);
+  constructor(seed: number, log: ((line: string) => void) | undefined) {
+    this.#seed = seed;
+    this.prng = new Prng(seed, 'world');
+    this.trace = new Trace(() => this.time.now(), log ?? null);
     this.networkFaults = new NetworkFaults(NETWORK_PROFILE, this.prng);
     // The network starts out reliable. The `loss` fault turns this on while it is injected.
     this.networkFaults.isLossy = false;
@@ -64,7 +61,7 @@ export class World {
 
   /** Fails the run because `check` was violated, and throws. The run fails even if the exception is caught. */
   fail(check: SimulationCheck, description: string, cause?: unknown): never {
-    this.#failure ??= { error: new SimulationFailure(check, description, this.settings.seed, cause) };
+    this.#failure ??= { error: new SimulationFailure(check, description, this.#seed, cause) };
     throw this.#failure.error;
   }
 

@@ -13,9 +13,8 @@ import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { CallOptions } from '../client/key-value.js';
-import { LocalTransport } from '../client/local-transport.js';
+import { type FrameService, LocalTransport } from '../client/local-transport.js';
 import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
-import type { KvNode } from '../kv/kv-node.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { Applier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
@@ -62,13 +61,18 @@ export class StateMachineRuntime {
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
-  constructor(node: KvNode, options: RuntimeOptions) {
+  constructor(
+    service: FrameService & { readonly role: string },
+    nodeEvents: { on(event: 'failed', listener: (error: unknown) => void): void },
+    applyEagerly: (onApplied: () => void) => void,
+    options: RuntimeOptions,
+  ) {
     const { stateMachine, clock, keepAliveClock, random, timeoutMs, snapshotAfterBytes, chunkBytes } = options;
     this.#options = options;
     this.rebuilt = new Promise((resolve, reject) => {
       this.#rebuilding = { resolve, reject };
     });
-    this.#transport = new LocalTransport(node.service);
+    this.#transport = new LocalTransport(service);
     this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
     this.#applier = new Applier(stateMachine, this.journalStore, clock);
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
@@ -84,13 +88,13 @@ export class StateMachineRuntime {
     events.on('results', (batch, results) => this.#proposer.onResults(batch, results));
     events.on('progress', () => {
       this.#waiters.resumeReady();
-      if (node.service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
+      if (service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
     });
     events.on('caughtUp', () => this.#rebuilding?.resolve());
     events.on('failed', (error) => this.#fail(error));
-    node.events.on('failed', (error) => this.#fail(error));
+    nodeEvents.on('failed', (error) => this.#fail(error));
     // Make the store apply committed entries without delay, and wake the applier each time that it has.
-    node.applyEagerly(() => this.#applier.wake());
+    applyEagerly(() => this.#applier.wake());
     this.#applier.wake();
   }
 
