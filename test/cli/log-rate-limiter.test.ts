@@ -11,7 +11,7 @@ import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js'
  * Returns a limiter that allows each message once per time window (`WINDOW_MS`). When a window ends, it also logs the
  * latest repeat of each message. `lines` receives `[message, number of suppressed repeats]` for each logged line.
  */
-function createLimiter(): { time: VirtualTime; limiter: LogRateLimiter<string>; lines: unknown[][] } {
+function createLimiter(): { time: VirtualTime; limiter: LogRateLimiter; lines: unknown[][] } {
   const time = new VirtualTime();
   const lines: unknown[][] = [];
   const limiter = new LogRateLimiter(1, new ProcessClock(time), (_, message, fields) =>

@@ -9,9 +9,11 @@ export const REPEATS_MAX = 100;
  */
 export const KINDS_MAX = 128;
 
+export const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
+export type Level = (typeof LEVELS)[number];
 type Fields = Readonly<Record<string, unknown>> | undefined;
 
-export class LogRateLimiter<Level extends string> {
+export class LogRateLimiter {
   readonly #repeatsMax: number;
   readonly #clock: Clock;
   readonly #write: (level: Level, message: string, fields: Fields) => void;

@@ -4,11 +4,9 @@ import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { escapeControls } from './io.js';
-import { LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
+import { LEVELS, type Level, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 
-const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
-type Level = (typeof LEVELS)[number];
 type LineFormatter = (level: Level, message: string, fields: object | undefined) => string;
 
 /** Fields that are added to every JSON line. The text format omits them. */
@@ -26,7 +24,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
   const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
   const formatLine = isText ? formatTextLine : createJsonFormatter(context);
   const writer = openLogWriter((lines) => formatLine('warn', DROPPED_LINES_MESSAGE, { lines }));
-  const rateLimiter = new LogRateLimiter<Level>(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
+  const rateLimiter = new LogRateLimiter(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
     writer.write(formatLine(...line)),
   );
   // Queue the rate limiter's held-back lines before the writer's own exit listener writes the queue synchronously.

@@ -16,7 +16,8 @@ export type ReloadListener = (caRemoved: boolean) => void;
 /** The certificates and the admission policy that all acceptors of a node share. */
 export interface TlsCredentialSource {
   readonly credentials: TlsCredentials;
-  readonly options: { readonly ca?: unknown; readonly requireClientCert?: boolean | undefined };
+  readonly hasCa: boolean;
+  readonly requiresClientCert: boolean;
   readonly isOptional: boolean;
   plainConnections: number;
   watch(onReload: ReloadListener): () => void;
@@ -75,8 +76,7 @@ export class TlsAcceptor {
     this.#warn = throttledWarn(logger, clock);
     this.#options = options;
     // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
-    const requestCert = tls.options.ca !== undefined;
-    this.#server = createServer({ ...this.#contextOptions, requestCert, rejectUnauthorized: false });
+    this.#server = createServer({ ...this.#contextOptions, requestCert: tls.hasCa, rejectUnauthorized: false });
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
     this.#server.on('tlsClientError', (_, socket) => socket.destroy());
     this.#stopWatching = tls.watch((caRemoved) => {
@@ -155,7 +155,7 @@ export class TlsAcceptor {
       // `checkNodeIdentity(0, 0)` returns the message for a certificate that names no node.
       return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : '';
     }
-    const isMissing = this.#tls.options.requireClientCert === true && authenticatedClientName(socket) === undefined;
+    const isMissing = this.#tls.requiresClientCert && authenticatedClientName(socket) === undefined;
     return isMissing ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)' : '';
   }
 

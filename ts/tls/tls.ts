@@ -36,6 +36,9 @@ export interface TlsDeps {
 /** The current certificate and trusted CAs of a node or client. They are reloaded when their files change. */
 export class TlsContext implements TlsCredentialSource {
   readonly options: AnyTlsOptions;
+  readonly hasCa: boolean;
+  readonly requiresClientCert: boolean;
+  readonly isOptional: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
   credentials: TlsCredentials;
@@ -51,6 +54,9 @@ export class TlsContext implements TlsCredentialSource {
 
   private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps) {
     this.options = options;
+    this.hasCa = options.ca !== undefined;
+    this.requiresClientCert = options.requireClientCert === true;
+    this.isOptional = options.optional === true;
     this.clock = clock;
     this.logger = logger;
     // Zero requires a node certificate with any id. Reloaded certificates must then keep that id.
@@ -63,10 +69,6 @@ export class TlsContext implements TlsCredentialSource {
     const tls = new TlsContext({ ...options }, await readPems(options), deps);
     if (deps.hasPeers) await verifyWithSelfHandshake(tls.credentials);
     return tls;
-  }
-
-  get isOptional(): boolean {
-    return this.options.optional === true;
   }
 
   get status(): TlsStatus {
