@@ -12,7 +12,7 @@ const CASES = [
   ['ERAFT_SESSION_EXPIRED', {}, 'end-session', 'end-session', 'end-session'],
   ['ERAFT_FORBIDDEN', {}, 'fail', 'end-session', 'end-session'],
   ['ERAFT_BATCH_TOO_LARGE', {}, 'fail', 'retry', 'end-session'],
-  ['ERAFT_BATCH_TOO_LARGE', { outcome: 'unknown' }, 'retry', 'retry', 'end-session'],
+  ['ERAFT_ABORTED', { outcome: 'unknown' }, 'retry', 'retry', 'end-session'],
   ['ERAFT_CLOSED', { outcome: 'not-applied' }, 'retry', 'retry', 'end-session'],
   ['ERAFT_TIMEOUT', { outcome: 'unknown' }, 'retry', 'retry', 'end-session'],
   ['ERAFT_KEY_LOCKED', {}, 'retry', 'retry', 'end-session'],
