@@ -144,8 +144,8 @@ test('a group without a quorum does not block requests to other groups', async (
 });
 
 test('the sessions of idle groups are dropped when there are too many', async () => {
-  // The client keeps the sessions of at most 1,024 idle groups.
-  const splitKeys = Array.from({ length: 1_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
+  // The client keeps the sessions of at most 3,072 idle groups.
+  const splitKeys = Array.from({ length: 3_100 }, (_, i) => `k${String(i).padStart(4, '0')}`);
   const fixture = await createShardedFixture([], ...splitKeys);
   const all = await runUntilSettled(
     fixture,
