@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import { COMMANDS } from '../support/redis-commands.js';
+import { keyspaceCommands } from '../../ts/server/redis/keyspace-commands.js';
 
 test('FLUSHDB holds back other connections for one bounded deletion at a time, and reports a partial result', async () => {
   const limits: number[] = [];
@@ -11,8 +11,8 @@ test('FLUSHDB holds back other connections for one bounded deletion at a time, a
     if (limits.push(limit) === 3) throw new EraftError('ERAFT_UNAVAILABLE', 'injected');
     return { count: limit };
   };
-  const session = { store: { deleteRange } };
-  const flush = async () => await COMMANDS.flushdb?.run?.(session as never, [Buffer.from('flushdb')]);
+  const { flushdb } = keyspaceCommands({ deleteRange } as never, /* timeSlicer */ undefined as never);
+  const flush = async () => await flushdb?.run?.(/* session */ undefined as never, [Buffer.from('flushdb')]);
   await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
   assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));
 });
