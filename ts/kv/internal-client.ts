@@ -2,6 +2,7 @@ import { EraftError } from '../base/errors.js';
 import { decodeError } from '../proto/connection-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { malformed } from '../proto/table-reader.js';
+import { PendingRequest } from './pending-request.js';
 import type { Requester } from './requester.js';
 import type { Router } from './routing/router.js';
 
@@ -51,6 +52,12 @@ export class InternalClient {
     return responseTo(send, responseKind, decode);
   }
 
+  /** Returns a request for the caller to propose on a local replica. It is not routed, and has no deadline. */
+  createLocalWrite(group: number, onResponse: (response: InternalResponse) => void): PendingRequest {
+    const requester = internalRequester(FRAME.writeReply, onResponse);
+    return new PendingRequest(this.#router, requester, FRAME.write, group, /* requestId */ 0, Number.POSITIVE_INFINITY);
+  }
+
   /** Sends a request whose outcome does not matter. */
   notify(frame: Uint8Array): void {
     this.#router.handle(frame, DISCARD_RESPONSE, /* isInternal */ true);
@@ -62,7 +69,7 @@ export class InternalClient {
 }
 
 /** Returns the requester of one internal request. It skips leader hints, which can precede the response. */
-export function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
+function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
   return {
     alive: true,
     reply(frame) {

@@ -6,11 +6,13 @@ import { FRAME } from '../proto/frame.js';
 import type { FairShare } from './auth/quota.js';
 import type { Requester, ResponseSink } from './requester.js';
 
-/**
- * `queued` if the request has not left this node's queues. `dispatched` if it has been proposed or forwarded, so that
- * it may take effect even if it fails.
- */
-export type DispatchState = 'queued' | 'dispatched';
+/** `withhold` discards a response, and leaves its request pending. */
+export type ResponseAction = 'send' | 'withhold';
+
+/** Sees a request's responses before they are sent, whatever produced them: the state machine, a peer or a timeout. */
+export interface ResponseInterceptor {
+  onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction;
+}
 
 /** The node on which a request is pending. */
 export interface Rejector {
@@ -35,7 +37,6 @@ export class PendingRequest {
   readonly requester: Requester;
   /** The requesting user's share of the budgets. Undefined if the user has no such limit, or is not known here. */
   readonly fairShare: FairShare | undefined;
-  dispatchState: DispatchState = 'queued';
   /**
    * True if the sender (a forwarding peer, or a client that routes its own requests) expects this node to be the
    * leader. On any other node, the request is rejected instead of forwarded.
@@ -47,24 +48,19 @@ export class PendingRequest {
    */
   timeoutReason: string | (() => string) | null = null;
   /**
-   * Observes each response before it is sent. `isDelivered` is false if the request already has a response, such as a
-   * timeout, or if the requester has disconnected.
-   */
-  onReply: ((frame: Uint8Array, isDelivered: boolean) => void) | null = null;
-  /** Set while a watch waits. Makes it receive its response now, because its client has cancelled it. */
-  onCancel: (() => void) | null = null;
-  /**
-   * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
-   */
-  interceptReply: ((frame: Uint8Array) => boolean) | null = null;
-  /**
    * True for a step of a cross-shard transaction's two-phase commit. Such steps have their own budget. Otherwise,
    * requests that wait for the transaction's locks could fill the budget and keep it from finishing.
    */
   isTxnStep = false;
   /** True for a proposed write with a range deletion, which can take long to execute. */
   deletesRange = false;
+  /** True for a request that changes membership, placement or users. */
+  isAdminChange = false;
   readonly #rejector: Rejector;
+  #interceptor: ResponseInterceptor | undefined;
+  #observer: ((frame: Uint8Array, isDelivered: boolean) => void) | undefined;
+  #endWait: (() => void) | undefined;
+  #isDispatched = false;
   #hasReplied = false;
   #budget: RequestBudget | null = null;
   #chargedBytes = 0;
@@ -110,12 +106,23 @@ export class PendingRequest {
     return this.kind === FRAME.watch;
   }
 
-  /** True for a request that changes membership, placement or users. */
-  isAdminChange = false;
+  /** True once the request has left this node's queues: it has been proposed or forwarded. */
+  get isDispatched(): boolean {
+    return this.#isDispatched;
+  }
+
+  markDispatched(): void {
+    this.#isDispatched = true;
+  }
+
+  /** Records that the dispatched attempt had no effect, so a later timeout need not report an unknown outcome. */
+  markNotApplied(): void {
+    this.#isDispatched = false;
+  }
 
   /** True if the request may take effect even though it fails with an error. */
   get mayBeApplied(): boolean {
-    return this.dispatchState === 'dispatched' && (this.isWrite || this.isAdminChange);
+    return this.#isDispatched && (this.isWrite || this.isAdminChange);
   }
 
   /** Returns half of the remaining time, so that this node can still respond if a peer that it asks times out. */
@@ -139,12 +146,34 @@ export class PendingRequest {
     return true;
   }
 
+  /** Lasts for the rest of the request's life. The kind of request determines its only interceptor. */
+  interceptWith(interceptor: ResponseInterceptor): void {
+    this.#interceptor = interceptor;
+  }
+
+  /** `isDelivered` is false if the request already has a response, or if the requester has disconnected. */
+  observeResponses(observer: (frame: Uint8Array, isDelivered: boolean) => void): void {
+    this.#observer = observer;
+  }
+
+  /** Drops a response that has become invalid. The observer still sees it, to release what it refers to. */
+  discard(frame: Uint8Array): void {
+    this.#observer?.(frame, /* isDelivered */ false);
+  }
+
+  /** Called when a watch starts to wait. If its client cancels it, `endWait` must make it receive its response. */
+  waitCancellably(endWait: () => void): void {
+    this.#endWait = endWait;
+  }
+
+  cancel(): void {
+    this.#endWait?.();
+  }
+
   /** Sends the response. `frame` is a whole frame, valid only during the call. */
   reply(frame: Uint8Array): void {
-    const { interceptReply } = this;
-    this.interceptReply = null;
-    if (interceptReply?.(frame) === true) return;
-    if (this.onReply !== null) this.onReply(frame, !this.#hasReplied && this.requester.alive);
+    if (this.#interceptor?.onResponse(this, frame) === 'withhold') return;
+    this.#observer?.(frame, !this.#hasReplied && this.requester.alive);
     if (this.#hasReplied) return;
     this.#hasReplied = true;
     this.releaseBudget();
@@ -180,7 +209,7 @@ export class PendingRequest {
     // Writes, membership requests and dispatched admin changes get ERAFT_TIMEOUT once they are dispatched, and
     // ERAFT_UNAVAILABLE before. All other requests get ERAFT_READ_TIMEOUT.
     if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
-    return this.dispatchState === 'dispatched' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
+    return this.#isDispatched ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
   }
 
   releaseBudget(): void {

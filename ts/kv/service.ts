@@ -61,6 +61,8 @@ import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
 import { KeyExpiry } from './expiry.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
+import { BlockedRequests } from './locks/blocked-requests.js';
+import { LockQueue } from './locks/lock-queue.js';
 import type { NodeSettings } from './node-options.js';
 import { type PendingRequest, RequestBudget } from './pending-request.js';
 import { CachedReads, type CachedValue } from './reads/cached-reads.js';
@@ -589,6 +591,8 @@ export class KvService implements MultiRaftService {
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
     const writes = new WritePipeline({ log, clock, counters, proposalBudget, txnStepBudget }, replica, meter);
+    const lockQueue = new LockQueue(replica.groupId, () => wallClocks.now().earliest);
+    const blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, this.#router);
     const transactions = new Transactions({
       replica,
       writes,
@@ -597,7 +601,8 @@ export class KvService implements MultiRaftService {
       lockWaitBudget,
       clock,
       random,
-      unixMs: () => wallClocks.now().earliest,
+      lockQueue,
+      blockedRequests,
       router: this.#router,
     });
     const expiry = new KeyExpiry({ tags, stateMachine, clock, client }, replica);
@@ -622,8 +627,20 @@ export class KvService implements MultiRaftService {
     const createChangeFeed = () => new ChangeFeed(feedDeps, replica, executor, watcherBudget);
     const leaderHints = this.#leaders.track(replica);
     const dispatcher = this.#dispatcher;
+    const results = this.#results;
     return new Shard(
-      { writes, reads, transactions, leaderHints, meter, expiry, dispatcher, results: this.#results, createChangeFeed },
+      {
+        writes,
+        reads,
+        transactions,
+        blockedRequests,
+        leaderHints,
+        meter,
+        expiry,
+        dispatcher,
+        results,
+        createChangeFeed,
+      },
       replica,
     );
   }

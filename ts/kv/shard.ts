@@ -2,6 +2,7 @@ import { EraftError } from '../base/errors.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
 import type { KeyExpiry } from './expiry.js';
+import type { BlockedRequests } from './locks/blocked-requests.js';
 import type { PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
@@ -18,6 +19,7 @@ interface ShardDeps {
   readonly writes: WritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
+  readonly blockedRequests: BlockedRequests;
   readonly leaderHints: LeaderHints;
   readonly meter: LoadMeter;
   readonly expiry: KeyExpiry;
@@ -63,7 +65,7 @@ export class Shard implements ReplicaListener {
 
   /** Call before serving a request. If it then hits a key that a transaction has locked, it waits and is retried. */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    if (this.transactions.isActive) this.transactions.retryIfBlocked(frame, pending);
+    if (this.transactions.isActive) this.#deps.blockedRequests.retryIfBlocked(frame, pending);
   }
 
   onApplied(): void {
@@ -95,7 +97,7 @@ export class Shard implements ReplicaListener {
     const requests = this.writes.takeRequests(record);
     // Transactions only need to know that these requests have left the proposal queue. None of them can enter the log
     // after `lastIndex`.
-    this.transactions.onProposed(this.replica.lastIndex, requests);
+    if (requests.some((pending) => pending.isTxnStep)) this.transactions.onProposed(this.replica.lastIndex, requests);
     this.writes.onNotProposed(requests, reason);
   }
 

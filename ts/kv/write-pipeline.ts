@@ -67,7 +67,7 @@ export class WritePipeline {
     // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
     this.#unproposed.push(pending);
     // From here on, the write may be applied even if the request fails.
-    pending.dispatchState = 'dispatched';
+    pending.markDispatched();
     this.#deps.counters.proposedBatches++;
     // The meter measures client load to decide on splits, so transaction steps count as zero commands.
     this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commandCount);

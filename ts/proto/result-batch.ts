@@ -1,6 +1,7 @@
 // Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
 
 import type { OwnedBytes } from '../base/bytes.js';
+import { FRAME, frameBody } from './frame.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table-reader.js';
 
@@ -152,4 +153,9 @@ export class ResultReader {
   copyValue(): OwnedBytes {
     return copySlice(this.#table.bytes, this.#dataOffset, this.isValueOmitted ? 0 : this.valueBytes);
   }
+}
+
+/** Returns the `BATCH_STATUS` of a write response, or undefined for any other frame. */
+export function batchStatusOf(frame: Uint8Array): number | undefined {
+  return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

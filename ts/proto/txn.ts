@@ -18,7 +18,7 @@ const LOCK_REQUEST_HEADER_BYTES = 3;
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 
 /**
- * The size of the `LockPriority` (kv/txn/lock-queue.ts) that precedes the lock requests in a prepare step. The
+ * The size of the `LockPriority` (kv/locks/lock-queue.ts) that precedes the lock requests in a prepare step. The
  * participant's leader removes it before it proposes the step.
  */
 export const LOCK_PRIORITY_BYTES = 14;

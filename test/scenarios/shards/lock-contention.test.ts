@@ -1,5 +1,5 @@
 // Cross-shard transactions and reads that compete for the same keys, with round trips of 100 ms. Lock queues serve the
-// oldest request first, and make younger transactions give up their locks (ts/kv/txn/lock-queue.ts).
+// oldest request first, and make younger transactions give up their locks (ts/kv/locks/lock-queue.ts).
 // `openThreeShards(seed)` creates one shard for each of the keys '1', '2' and '3', and node n leads the shard of key n.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -98,7 +98,7 @@ export class MembershipHandler {
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
     // From here on, a timeout must report that the change may have been applied.
-    pending.dispatchState = 'dispatched';
+    pending.markDispatched();
     if (this.#removesNode(request)) this.#startRemoval(request, pending);
     else this.#propose(request, pending);
   }

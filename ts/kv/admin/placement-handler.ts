@@ -95,7 +95,7 @@ export class PlacementHandler {
     if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
     const { group, requestId } = pending;
     // From here on, the request may take effect even if it times out.
-    pending.dispatchState = 'dispatched';
+    pending.markDispatched();
     pending.timeoutReason = () => this.#timeoutReason(request);
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     this.#controller.submit(request, isWanted, (outcome) => {

@@ -153,7 +153,7 @@ export class UserHandler {
   async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<AppliedChange> {
     // These two fields make a later timeout report that the change may have been applied.
     pending.isAdminChange = true;
-    pending.dispatchState = 'dispatched';
+    pending.markDispatched();
     // Retry until the request times out or its client disconnects. `releaseIfAbandoned` then returns true, and releases
     // the request's share of the node's request budget.
     while (!pending.releaseIfAbandoned()) {

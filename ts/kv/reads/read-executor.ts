@@ -200,8 +200,8 @@ export class ReadExecutor {
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
     if (!round.isInvalid) pending.reply(frame);
     else {
-      // `onReply` then closes any RocksDB snapshot that the scan pinned.
-      pending.onReply?.(frame, /* isDelivered */ false);
+      // This closes any RocksDB snapshot that the scan pinned.
+      pending.discard(frame);
       pending.rejectNotLeader();
     }
   }

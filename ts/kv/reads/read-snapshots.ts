@@ -55,7 +55,7 @@ export class ReadSnapshotTracker {
       }
       this.#opening.add(pending);
     }
-    pending.onReply = (frame, isDelivered) => this.#onReply(pending, snapshotId, frame, isDelivered);
+    pending.observeResponses((frame, isDelivered) => this.#onReply(pending, snapshotId, frame, isDelivered));
   }
 
   /** Stops tracking a read snapshot that its client has closed. */

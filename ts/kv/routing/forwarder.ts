@@ -105,8 +105,8 @@ export class Forwarder {
     if (!network.send(nextHop, head, [frameCopy])) return false;
     this.#nextId += 1;
     this.#inFlight.add(forwardId, { pending, nextHop });
-    if (pending.isWatch) pending.onCancel = () => this.#cancelWatch(pending, nextHop, forwardId);
-    pending.dispatchState = 'dispatched';
+    if (pending.isWatch) pending.waitCancellably(() => this.#cancelWatch(pending, nextHop, forwardId));
+    pending.markDispatched();
     pending.charge(budget, /* bytes */ 0);
     // The metrics do not count status queries.
     if (pending.kind !== FRAME.status) counters.forwarded++;

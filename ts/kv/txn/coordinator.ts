@@ -11,15 +11,14 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
-import { BATCH_STATUS } from '../../proto/result-batch.js';
+import { frameBody } from '../../proto/frame.js';
+import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import { decodeBatchKeys, encodeLockRequests } from '../../proto/txn.js';
-import { internalRequester } from '../internal-client.js';
-import { PendingRequest } from '../pending-request.js';
+import { type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
+import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
-import { type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
 import {
   type AttemptEffect,
   type AttemptEvent,
@@ -31,15 +30,7 @@ import {
   type StepResult,
   type TxnLock,
 } from './protocol.js';
-import {
-  batchStatusOf,
-  canPropose,
-  decideStep,
-  encodeStep,
-  readStepResult,
-  type StepSender,
-  type TxnStep,
-} from './steps.js';
+import { canPropose, decideStep, type StepSender, type TxnStep } from './steps.js';
 
 /**
  * How long new batches wait for the current lock attempt before they start a concurrent one. A batch keeps waiting
@@ -95,10 +86,12 @@ interface CoordinatorDeps {
   readonly router: Router;
 }
 
-export class Coordinator {
+export class Coordinator implements ResponseInterceptor {
   readonly #deps: CoordinatorDeps;
   #queue: CrossShardBatch[] = [];
   readonly #attempts = new Set<RunningAttempt>();
+  /** The batches that await their result. `unavailableShard` is set if one was proposed without locks (`#giveUp`). */
+  readonly #proposed = new Map<PendingRequest, { batch: CrossShardBatch; unavailableShard: number | undefined }>();
   /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
   #latestAttempt: RunningAttempt | undefined;
   #wakeUp: { readonly at: number; readonly timer: Timer } | undefined;
@@ -122,6 +115,7 @@ export class Coordinator {
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
     const { session } = decodeBatchSummary(frameBody(frame));
     pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
+    pending.interceptWith(this);
     this.#queue.push({
       frame: copySlice(frame, 0, frame.length),
       pending,
@@ -281,7 +275,7 @@ export class Coordinator {
       else if (effect.type === 'prepare') this.#prepare(attempt, effect.group, effect.keys, effect.mayReadValues);
       else if (effect.type === 'forgetResolved') this.forgetResolved();
       else if (effect.type === 'import') this.#import(effect.lock, attempt.term);
-      else if (effect.type === 'execute') this.#execute(attempt.batches);
+      else if (effect.type === 'execute') for (const batch of attempt.batches) this.#proposeBatch(batch);
       else if (effect.type === 'decide') this.#decide(effect.lock);
       else if (effect.type === 'unlockLocal') this.#unlockLocal(attempt);
       else if (effect.type === 'abort') this.#abort(effect.lock);
@@ -334,15 +328,6 @@ export class Coordinator {
       // For example, the disk is full. The decide step would fail too, so release the lock now.
       if (result === 'refused') this.#abort(lock);
     });
-  }
-
-  #execute(batches: readonly CrossShardBatch[]): void {
-    // A batch is blocked if another transaction has locked one of its keys in this shard.
-    for (const batch of batches)
-      this.#proposeBatch(batch, () => {
-        if (this.#backOff(batch, this.#deps.replica.groupId, this.#deps.random())) this.#queue.unshift(batch);
-        this.#processQueueAtEndOfTurn();
-      });
   }
 
   #decide(lock: TxnLock): void {
@@ -398,35 +383,36 @@ export class Coordinator {
     if (pending.releaseIfAbandoned()) return;
     if (shard === replica.groupId)
       writes.propose(frame, pending); // the result reports which keys are locked
-    else
-      this.#proposeBatch(batch, () =>
-        pending.reject(new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
-      );
+    else this.#proposeBatch(batch, shard);
   }
 
-  /** Proposes a batch. If the state machine rejects it as blocked, calls `onBlocked` instead of responding. */
-  #proposeBatch({ frame, pending }: CrossShardBatch, onBlocked: () => void): void {
+  #proposeBatch(batch: CrossShardBatch, unavailableShard?: number): void {
+    const { frame, pending } = batch;
     if (pending.releaseIfAbandoned()) return;
     pending.timeoutReason = null;
-    // Returning true withholds the response from the client.
-    pending.interceptReply = (result) => {
-      if (batchStatusOf(result) !== BATCH_STATUS.blocked) return false;
-      // The batch was not applied, so a later timeout need not report an unknown outcome.
-      pending.dispatchState = 'queued';
-      onBlocked();
-      return true;
-    };
+    this.#proposed.set(pending, { batch, unavailableShard });
     this.#deps.writes.propose(frame, pending);
   }
 
-  /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
+  /** Retries or fails a proposed batch that the state machine has rejected as blocked. */
+  onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction {
+    const proposal = this.#proposed.get(pending);
+    this.#proposed.delete(pending);
+    if (proposal === undefined || batchStatusOf(response) !== BATCH_STATUS.blocked) return 'send';
+    const { batch, unavailableShard: shard } = proposal;
+    pending.markNotApplied();
+    if (shard !== undefined) pending.reject(new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard }));
+    else {
+      // Another transaction has locked one of the batch's keys in this shard.
+      if (this.#backOff(batch, this.#deps.replica.groupId, this.#deps.random())) this.#queue.unshift(batch);
+      this.#processQueueAtEndOfTurn();
+    }
+    return 'withhold';
+  }
+
   #proposeStep(step: TxnStep, onResult?: (result: StepResult) => void): void {
-    const { replica, router, writes } = this.#deps;
-    const requester = internalRequester(FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
-    const deadline = Number.POSITIVE_INFINITY;
-    const pending = new PendingRequest(router, requester, FRAME.write, replica.groupId, /* requestId */ 0, deadline);
-    pending.isTxnStep = true;
-    writes.propose(encodeStep(replica.groupId, step), pending);
+    const { replica, steps, writes } = this.#deps;
+    steps.propose(writes, replica.groupId, step, onResult);
   }
 }
 

@@ -9,9 +9,9 @@ import { COMMAND, type DecodedCommand } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { DECIDE_FLAG_WOUND, decodeLockRequests, decodeTxnPayloadHeader, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
 import { readResponse } from '../internal-client.js';
-import type { PendingRequest } from '../pending-request.js';
+import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
+import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { WritePipeline } from '../write-pipeline.js';
-import { type LockQueue, LockRequest } from './lock-queue.js';
 import { readKeySetChunk } from './protocol.js';
 import { canPropose, encodeStep, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
 
@@ -23,12 +23,19 @@ interface GrantedLock {
   readonly index: number;
 }
 
-export class Participant {
+/** A step whose result grants or releases a lock. */
+type AwaitedStep =
+  | { readonly type: 'prepare'; readonly lockRequest: LockRequest; readonly coordinator: number }
+  | { readonly type: 'lastResolve'; readonly name: string };
+
+export class Participant implements ResponseInterceptor {
   readonly #replica: ReplicaHandle;
   readonly #writes: WritePipeline;
   readonly #lockQueue: LockQueue;
   readonly #steps: StepSender;
   readonly #clock: Clock;
+  readonly #awaitedSteps = new Map<PendingRequest, AwaitedStep>();
+  /** The prepare steps that may still be granted. Unlike `#awaitedSteps`, it is cleared on loss of leadership. */
   readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /** The granted locks by name (the lock's unique id as a string). */
   readonly #grantedLocks = new Map<string, GrantedLock>();
@@ -60,20 +67,33 @@ export class Participant {
     const frame = encodeStep(this.#replica.groupId, step);
     const lockRequest = new LockRequest('lock', priority, decodeLockRequests(keys));
     this.#pendingPrepares.set(pending, lockRequest);
-    pending.interceptReply = (response) => {
-      // Observes the response, and returns false so that it is still sent. `readSet` is undefined if the step failed.
-      // `applyTarget` is the highest index that may be applied, so it is at or after this step's entry.
-      const readSet = readKeySetChunk(readStepResult(readResponse(response, FRAME.writeReply)));
-      if (this.#pendingPrepares.delete(pending) && readSet !== undefined) {
-        this.#grantedLocks.set(readSet.name, { lockRequest, coordinator, index: this.#replica.applyTarget });
-        // The delay lets the coordinator receive the read set, and so the lock's name, before the wound request.
-        lockRequest.onWounded = () => this.#clock.endOfTurn(() => this.#sendWoundIfNeeded(readSet.name));
-        if (lockRequest.isWounded) lockRequest.onWounded();
-      } else this.#lockQueue.remove(lockRequest);
-      return false;
-    };
+    this.#awaitedSteps.set(pending, { type: 'prepare', lockRequest, coordinator });
+    pending.interceptWith(this);
     lockRequest.onGranted = () => this.#propose(frame, pending);
     if (this.#lockQueue.enqueue(lockRequest)) lockRequest.onGranted();
+  }
+
+  onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction {
+    const step = this.#awaitedSteps.get(pending);
+    if (step === undefined) return 'send';
+    this.#awaitedSteps.delete(pending);
+    // If the step failed, the result is a string, and has no read set.
+    const result = readStepResult(readResponse(response, FRAME.writeReply));
+    if (step.type === 'prepare') {
+      const readSet = readKeySetChunk(result);
+      if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
+        this.#grantLock(readSet.name, step.lockRequest, step.coordinator);
+      else this.#lockQueue.remove(step.lockRequest);
+    } else if (typeof result !== 'string') this.#releaseLock(step.name);
+    return 'send';
+  }
+
+  #grantLock(name: string, lockRequest: LockRequest, coordinator: number): void {
+    // `applyTarget` is the highest index that may be applied, so it is at or after the prepare step's entry.
+    this.#grantedLocks.set(name, { lockRequest, coordinator, index: this.#replica.applyTarget });
+    // The delay lets the coordinator receive the read set, and so the lock's name, before the wound request.
+    lockRequest.onWounded = () => this.#clock.endOfTurn(() => this.#sendWoundIfNeeded(name));
+    if (lockRequest.isWounded) lockRequest.onWounded();
   }
 
   /** Asks the coordinator to give up the lock `name`, if an older request waits for it. */
@@ -99,12 +119,9 @@ export class Participant {
    */
   resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
-    pending.interceptReply = (response) => {
-      // `count` is the number of chunks that follow. A string result means that the step failed.
-      if (count === 0 && typeof readStepResult(readResponse(response, FRAME.writeReply)) !== 'string')
-        this.#releaseLock(name);
-      return false;
-    };
+    // `count` is the number of chunks that follow.
+    if (count === 0) this.#awaitedSteps.set(pending, { type: 'lastResolve', name });
+    pending.interceptWith(this);
     this.#replica.raiseRevision(number);
     if (!this.#writes.propose(frame, pending) || count > 0) return;
     // If this step fails after all, the state machine still has the lock, and rejects the requests that follow.
@@ -147,7 +164,7 @@ export class Participant {
   stop(): void {
     const prepares = [...this.#pendingPrepares];
     this.#pendingPrepares.clear();
-    for (const [pending] of prepares) if (pending.dispatchState === 'queued') rejectLockConflict(pending);
+    for (const [pending] of prepares) if (!pending.isDispatched) rejectLockConflict(pending);
     for (const [, lockRequest] of prepares) this.#lockQueue.remove(lockRequest);
     for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
     this.#lastPrepareIndex = 0;

@@ -6,9 +6,10 @@ import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { COMMAND, encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
-import { FRAME, frameBody } from '../../proto/frame.js';
+import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import type { InternalClient, InternalResponse } from '../internal-client.js';
+import type { WritePipeline } from '../write-pipeline.js';
 import { advanceResolution, type Resolution, type StepResult, type TxnLock } from './protocol.js';
 
 /** The fields of the step's command. `kind` is a value of `COMMAND`, and determines the meaning of the others. */
@@ -64,6 +65,13 @@ export class StepSender {
     this.#client.send(frame, FRAME.writeReply, (response) => onResult?.(readStepResult(response)));
   }
 
+  /** Appends a step to a local replica's log, after all earlier proposals. It is never forwarded to another leader. */
+  propose(writes: WritePipeline, group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
+    const pending = this.#client.createLocalWrite(group, (response) => onResult?.(readStepResult(response)));
+    pending.isTxnStep = true;
+    writes.propose(encodeStep(group, step), pending);
+  }
+
   /** Runs a resolution from `current` to its end, by sending the step that each state waits for. */
   resolve(lock: TxnLock, current: Resolution, onDone?: (isResolved: boolean) => void): void {
     if (current.state === 'resolved' || current.state === 'failed') {
@@ -110,9 +118,4 @@ export function readStepResult(response: InternalResponse): StepResult {
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends
   }
-}
-
-/** Returns the `BATCH_STATUS` of a write response, or undefined for any other frame. */
-export function batchStatusOf(frame: Uint8Array): number | undefined {
-  return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

@@ -15,12 +15,12 @@ import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
 import type { StateMachine } from '../../storage/index.js';
+import type { BlockedRequests } from '../locks/blocked-requests.js';
+import type { LockQueue } from '../locks/lock-queue.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
-import { BlockedRequests } from './blocked-requests.js';
 import { Coordinator } from './coordinator.js';
-import { LockQueue } from './lock-queue.js';
 import { Participant, rejectLockConflict } from './participant.js';
 import { RESOLUTION_START, type TxnLock } from './protocol.js';
 import type { StepSender } from './steps.js';
@@ -40,10 +40,11 @@ interface TransactionsDeps {
   readonly writes: WritePipeline;
   readonly stateMachine: StateMachine;
   readonly steps: StepSender;
+  readonly lockQueue: LockQueue;
+  readonly blockedRequests: BlockedRequests;
   /** The node-wide limit on the number and total size of the requests that wait for locks. */
   readonly lockWaitBudget: RequestBudget;
   readonly clock: Clock;
-  readonly unixMs: () => number;
   readonly random: Random;
   readonly router: Router;
 }
@@ -52,7 +53,6 @@ export class Transactions {
   readonly #deps: TransactionsDeps;
   readonly #coordinator: Coordinator;
   readonly #participant: Participant;
-  readonly #blockedRequests: BlockedRequests;
   /** The last term in which this replica checked for locks left by earlier leaders. */
   #recoveredTerm = 0;
   /** Set while locks exist, and for a short time afterwards. */
@@ -66,12 +66,10 @@ export class Transactions {
   #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
   constructor(deps: TransactionsDeps) {
-    const { replica, writes, steps, lockWaitBudget, clock, unixMs, random, router } = deps;
-    const lockQueue = new LockQueue(replica.groupId, unixMs);
+    const { replica, writes, steps, lockQueue, clock, random, router } = deps;
     this.#deps = deps;
     this.#coordinator = new Coordinator({ replica, writes, lockQueue, steps, clock, random, router });
     this.#participant = new Participant(replica, writes, lockQueue, steps, clock);
-    this.#blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, router);
   }
 
   /** The ids of the other shards that coordinate a lock which has been held in this shard for over `STUCK_AGE_MS`. */
@@ -119,11 +117,6 @@ export class Transactions {
     return this.#sweepTimer !== null;
   }
 
-  /** Registers a request, so that it waits and is retried if it hits a lock. Requires `isActive`. */
-  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    this.#blockedRequests.retryIfBlocked(frame, pending);
-  }
-
   /**
    * Called when the requests in `waiters` have left the proposal queue: each is in the log at or before `index`, or
    * will never be proposed.
@@ -151,7 +144,7 @@ export class Transactions {
     this.#coordinator.stop();
     this.#participant.stop();
     // Passing infinity as the current time makes all blocked requests stop waiting.
-    this.#blockedRequests.sweep(Number.POSITIVE_INFINITY, /* mayKeepPlace */ false);
+    this.#deps.blockedRequests.sweep(Number.POSITIVE_INFINITY, /* mayKeepPlace */ false);
   }
 
   #scheduleSweep(): void {
@@ -167,7 +160,7 @@ export class Transactions {
    * @param graceMs - How long to wait before resolving a lock that is seen for the first time.
    */
   #sweep(graceMs: number): void {
-    const { clock, replica, stateMachine } = this.#deps;
+    const { blockedRequests, clock, replica, stateMachine } = this.#deps;
     if (!replica.isEstablishedLeader || replica.isStopped) return;
     const now = clock.now();
     const locks = stateMachine.transactionLocks(replica.groupId).map(({ name, coordinator, first, last }) => ({
@@ -186,8 +179,8 @@ export class Transactions {
     this.#coordinator.forgetResolved();
     this.#participant.sweep(this.#openLocks);
     const hasStuckLock = [...this.#openLocks.values()].some(({ firstSeenAt }) => now - firstSeenAt > STUCK_AGE_MS);
-    this.#blockedRequests.sweep(now, /* mayKeepPlace */ !hasStuckLock);
-    if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !this.#blockedRequests.isIdle)
+    blockedRequests.sweep(now, /* mayKeepPlace */ !hasStuckLock);
+    if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !blockedRequests.isIdle)
       this.#lastActiveAt = now;
     if (now - this.#lastActiveAt < ORPHAN_AGE_MS) this.#scheduleSweep();
   }

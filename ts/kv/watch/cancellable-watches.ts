@@ -12,13 +12,13 @@ export class CancellableWatches {
     const id = pending.requester.forwardId ?? pending.requestId;
     watches.add(id, pending);
     this.#byConnection.set(pending.sink, watches);
-    pending.onReply = () => watches.get(id) === pending && watches.remove(id);
+    pending.observeResponses(() => watches.get(id) === pending && watches.remove(id));
   }
 
   /** Does nothing if the watch is not waiting, because its response is then on the way. */
   cancel(requester: Requester, requestId: number): void {
     const watches = this.#byConnection.get(requester.sink ?? requester);
     const id = requester.forwardId ?? requestId;
-    watches?.remove(id)?.onCancel?.();
+    watches?.remove(id)?.cancel();
   }
 }

@@ -123,7 +123,7 @@ export class ChangeFeed {
     if (request.longPoll && request.nextUnsentKey.length === 0) {
       const watcher = this.#watchers.add(request, pending);
       // A watcher that has left its cohort is already being served.
-      pending.onCancel = () => watcher.cohort.members.has(watcher) && this.#endWait(watcher);
+      pending.waitCancellably(() => watcher.cohort.members.has(watcher) && this.#endWait(watcher));
     } else this.#servePage(request, pending);
     this.#renewRetention();
     this.#requestApply();

@@ -11,7 +11,7 @@
 // Why:     a transaction has the same priority in every queue, so the oldest request waits only for granted ones. A
 //          granted read or write finishes without further locks. A granted transaction is wounded, and so either
 //          commits or releases the lock. Later requests are younger, and a transaction whose wait ends in a moving
-//          queue tries again with its original start time (coordinator.ts).
+//          queue tries again with its original start time (txn/coordinator.ts).
 // Assumes: the coordinators are available, and keep their leaders. The queue moves: a request that sees no lock ahead
 //          of it released within its time limit (`lockWaitMs`, blocked-requests.ts) is rejected, and its retry is the
 //          youngest request. Clock skew only changes which request counts as older.

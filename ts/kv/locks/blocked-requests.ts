@@ -1,5 +1,5 @@
 // Reads and writes that the state machine rejected because a cross-shard transaction has locked one of their keys (see
-// protocol.ts). They are retried when the lock is released, before a later transaction can lock the key.
+// txn/protocol.ts). They are retried when the lock is released, before a later transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
@@ -10,13 +10,12 @@ import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
-import { BATCH_STATUS } from '../../proto/result-batch.js';
+import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { PendingRequest, RequestBudget, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
-import { batchStatusOf } from './steps.js';
 
 /**
  * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
@@ -42,12 +41,17 @@ interface BlockedRequest {
   readonly rejection: Uint8Array;
 }
 
-export class BlockedRequests {
+/** A request is retried at most once. `retry` covers both its wait for the locks and its second attempt. */
+type Attempt = { readonly state: 'first'; readonly frame: Uint8Array } | { readonly state: 'retry' };
+
+export class BlockedRequests implements ResponseInterceptor {
   readonly #replica: ReplicaHandle;
   readonly #lockQueue: LockQueue;
   readonly #lockWaitBudget: RequestBudget;
   readonly #clock: Clock;
   readonly #router: Router;
+  /** Weak, because a request whose client has disconnected may never get a response. */
+  readonly #attempts = new WeakMap<PendingRequest, Attempt>();
   readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
    * The last blocked request of each session. A session numbers one client's write batches, so the state machine
@@ -78,18 +82,24 @@ export class BlockedRequests {
    * because of a lock, it is withheld, and the request is retried from a copy of `frame` once the lock is released.
    */
   retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    if (pending.interceptReply !== null) return; // a retry, which `#enqueue` already tracks
-    const copy = copySlice(frame, 0, frame.length);
-    // Returning true withholds the response.
-    pending.interceptReply = (response) => {
-      try {
-        return this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
-      } catch (error) {
-        // The storage engine accepts some unusual encodings that the decoders here reject. Such a request cannot wait.
-        if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') return false;
-        throw error;
-      }
-    };
+    if (this.#attempts.has(pending)) return;
+    this.#attempts.set(pending, { state: 'first', frame: copySlice(frame, 0, frame.length) });
+    pending.interceptWith(this);
+  }
+
+  onResponse(pending: PendingRequest, response: Uint8Array): ResponseAction {
+    const attempt = this.#attempts.get(pending);
+    this.#attempts.delete(pending);
+    if (attempt?.state === 'retry') this.#remove(pending);
+    if (attempt?.state !== 'first') return 'send';
+    try {
+      const { frame } = attempt;
+      return this.#isBlocked(frame, response) && this.#enqueue(frame, pending, response) ? 'withhold' : 'send';
+    } catch (error) {
+      // The storage engine accepts some unusual encodings that the decoders here reject. Such a request cannot wait.
+      if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') return 'send';
+      throw error;
+    }
   }
 
   #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
@@ -116,14 +126,9 @@ export class BlockedRequests {
       rejection: copySlice(rejection, 0, rejection.length),
     };
     this.#blocked.set(pending, blocked);
-    // The rejected attempt had no effect, so a timeout may report the request as not applied.
-    pending.dispatchState = 'queued';
+    this.#attempts.set(pending, { state: 'retry' });
+    pending.markNotApplied();
     pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
-    // The next response ends the wait. Returning false lets it through to the client.
-    pending.interceptReply = () => {
-      this.#remove(pending);
-      return false;
-    };
     lockRequest.onGranted = () => {
       blocked.waitingSince = this.#clock.now();
       this.#router.reroute(frame, pending);
