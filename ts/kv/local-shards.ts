@@ -47,7 +47,7 @@ export class LocalShards {
    * 1. Find the shard's leader. On any other node, the request is forwarded or waits.
    * 2. Leave a batch that spans shards, or a step of one, to the two-phase commit.
    * 3. Validate the batch, and add it to this turn's log entry (`WritePipeline.propose`).
-   * 4. `MultiRaft` appends that entry (`WritePipeline.onProposed`), replicates, commits and executes it.
+   * 4. `EventLoop.turn` appends that entry (`WritePipeline.onProposed`), replicates, commits and executes it.
    * 5. Respond with the batch's result (`WritePipeline.onResults`).
    */
   write(frame: Uint8Array, pending: PendingRequest): void {
@@ -55,7 +55,7 @@ export class LocalShards {
     if (shard === undefined) return;
     const kind = decodeBatchKind(frameBody(frame));
     if (kind === 'singleShard') {
-      shard.retryIfBlocked(frame, pending);
+      shard.enableRetryIfBlocked(frame, pending);
       shard.writes.propose(frame, pending);
     } else shard.transactions.handleWrite(kind, frame, pending);
   }
@@ -67,7 +67,8 @@ export class LocalShards {
     if (shard === undefined) return;
     const body = frameBody(frame);
     const summary = decodeReadSummary(body);
-    shard.retryIfBlocked(frame, pending);
+    shard.enableRetryIfBlocked(frame, pending);
+    // `tryHandleRead` has taken the reads of every snapshot that this node still knows.
     if (summary.isFromCrossShardSnapshot) {
       const message = 'the cross-shard snapshot is no longer open on this node. Retry the read';
       throw new EraftError('ERAFT_SNAPSHOT_LOST', message);
@@ -168,7 +169,7 @@ export class LocalShards {
   #readableOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
     const shard = this.#localOrForward(frame, pending);
     if (shard === undefined || !shard.replica.isDiverged) return shard;
-    // The dispatcher never lets a diverged replica serve.
+    // A consistency check found that this replica's data differs from a quorum's, so this call never lets it serve.
     this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica);
     return undefined;
   }

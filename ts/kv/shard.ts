@@ -64,8 +64,8 @@ export class Shard implements ReplicaListener {
   }
 
   /** Call before serving a request. If it then hits a key that a transaction has locked, it waits and is retried. */
-  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
-    if (this.transactions.isActive) this.#deps.blockedRequests.retryIfBlocked(frame, pending);
+  enableRetryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.transactions.isActive) this.#deps.blockedRequests.enableRetryIfBlocked(frame, pending);
   }
 
   onApplied(): void {

@@ -81,7 +81,7 @@ export class BlockedRequests implements ResponseInterceptor {
    * Called before a request is served, to arrange for a later retry. If the response turns out to be a rejection
    * because of a lock, it is withheld, and the request is retried from a copy of `frame` once the lock is released.
    */
-  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+  enableRetryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
     if (this.#attempts.has(pending)) return;
     this.#attempts.set(pending, { state: 'first', frame: copySlice(frame, 0, frame.length) });
     pending.interceptWith(this);

@@ -49,7 +49,7 @@ export class ScanHandler {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
     // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
-    shard.retryIfBlocked(frame, pending);
+    shard.enableRetryIfBlocked(frame, pending);
     // `snapshot` is `SNAPSHOT.none`, `SNAPSHOT.open` to request a new read snapshot, or the id of an existing one.
     const usesExistingSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
     if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
