@@ -190,10 +190,6 @@ export class MultiRaft implements TurnRequests, NodeCommands {
       lifecycle: this.#lifecycle,
       hasBrokenLink,
     });
-    this.#admission.setListener({
-      onMembershipStateChange: () => this.#onMembershipStateChange(),
-      onDataLossSuspected: () => this.#lifecycle.stopAllReplicasAsLost(),
-    });
     metaReplica.setVotingEnabled(this.#admission.mayCampaign);
     this.#lifecycle.open();
   }
@@ -311,10 +307,9 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     return { ...metaSnapshot, bytes };
   }
 
-  #onMembershipStateChange(): void {
-    const { mayCampaign, isParticipating } = this.#admission;
+  #onMembershipStateChange({ mayCampaign, isParticipating, metaReplica }: Admission): void {
     for (const replica of this.#scheduler.all) {
-      replica.setVotingEnabled(replica === this.metaReplica ? mayCampaign : isParticipating);
+      replica.setVotingEnabled(replica === metaReplica ? mayCampaign : isParticipating);
       // The Raft role is unchanged, but this node has stopped taking part in Raft, so the service must check the role
       // again.
       if (!isParticipating) this.#service?.onRoleChange(replica);
@@ -403,6 +398,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
       logger,
       peerTable: this.#peerTable,
       createReplica,
+      onMembershipStateChange: (admission) => this.#onMembershipStateChange(admission),
     });
   }
 

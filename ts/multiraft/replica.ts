@@ -172,7 +172,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
     this.#commitPiggyback = new CommitPiggyback(timers.commitNotice, tickMs, () => scheduler.scheduleQuietly(this));
     const initialState = initialRaftState(recovery, confEntries.initialConfs(recovery.lastIndex));
-    const raft = new RaftNode(this.#raftConfig(tickMs), initialState);
+    const raft = new RaftNode(this.#raftConfig(tickMs, confEntries), initialState);
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
     this.#confEntries = confEntries;
@@ -212,7 +212,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#termGuard = new TermGuard(clock, () => this.#raft.term);
   }
 
-  #raftConfig(tickMs: number): RaftConfig {
+  #raftConfig(tickMs: number, confEntries: ConfEntries): RaftConfig {
     const { limits, times, random, metaGroupId, laggingFollowers } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
@@ -231,7 +231,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.#appliedObserver === null,
-      mayBeTransferee: (member) => !this.#confEntries.isDiverged(member),
+      mayBeTransferee: (member) => !confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
       needsInitialState: this.groupId !== metaGroupId,

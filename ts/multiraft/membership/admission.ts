@@ -27,11 +27,9 @@ import { MembershipWarnings } from './warnings.js';
  */
 const BOOTSTRAP_WAIT_MS = 4_000;
 
-export interface AdmissionListener {
-  /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
-  readonly onDataLossSuspected: () => void;
-  /** Called when this node gains or loses the right to vote and acknowledge entries. */
-  readonly onMembershipStateChange: () => void;
+/** The shard replicas of this node, which must stop if it may have lost an unknown amount of acknowledged data. */
+interface ShardReplicas {
+  stopAllReplicasAsLost(): void;
 }
 
 export interface AdmissionOptions {
@@ -53,6 +51,8 @@ export interface AdmissionOptions {
   readonly labels: Labels;
   readonly peerTable: PeerTable;
   readonly createReplica: (init: ReplicaInit) => Replica;
+  /** Called when this node gains or loses the right to vote and acknowledge entries. */
+  readonly onMembershipStateChange: (admission: Admission) => void;
   /** The version of this software, and the feature levels that it supports. */
   readonly build: Build;
 }
@@ -88,7 +88,6 @@ export class Admission {
   #duplicateNodeWarning = '';
   /** True once a peer has shown that this node was a member of its cluster before the disk was wiped. */
   #hasFoundFormerCluster = false;
-  #listener: AdmissionListener | undefined;
 
   constructor(options: AdmissionOptions) {
     this.#options = options;
@@ -136,10 +135,6 @@ export class Admission {
       confForSnapshot: (conf) => this.#confForSnapshot(conf),
       onSnapshotConfSaved: (index, conf) => this.#onSnapshotConfSaved(index, conf),
     });
-  }
-
-  setListener(listener: AdmissionListener): void {
-    this.#listener = listener;
   }
 
   /** True while this node receives the meta group's log again, after it was corrupted or rolled back. */
@@ -233,7 +228,7 @@ export class Admission {
     const { state: membershipState } = this.membership;
     if (membershipState === 'removed') {
       this.#warnings.onRemoved();
-      this.#listener?.onMembershipStateChange();
+      this.#options.onMembershipStateChange(this);
     } else if (membershipState === 'identityMismatch')
       this.#onIdentityMismatch('the committed membership records a different directory id for this node');
   }
@@ -337,7 +332,7 @@ export class Admission {
     if (this.membership.ids.length > 1)
       this.#options.logger.info('this node was admitted to the cluster', { node: this.#options.nodeId });
     this.#options.network.announce();
-    this.#listener?.onMembershipStateChange();
+    this.#options.onMembershipStateChange(this);
   }
 
   /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
@@ -424,7 +419,7 @@ export class Admission {
   }
 
   /** Processes the hello of an accepted peer. */
-  onHello(hello: PeerHello): void {
+  onHello(hello: PeerHello, shards: ShardReplicas): void {
     const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
     const { clientAddress, directoryId, levelMax, labels, isLogDamaged } = peerHello;
@@ -443,18 +438,19 @@ export class Admission {
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
     const isTermNewlyKnown = this.#repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
-    if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
+    if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason, shards);
     if (isTermNewlyKnown || (rollbackReason === '' && this.#incarnations.needsNewHello(peerHello.node)))
       this.#options.network.announce();
     this.tryAdmit();
   }
 
   /** Called when this node lacks an entry that it had reported to `peer` as durable (durable-position.ts). */
-  onPositionLost(peer: ReplicaId, { group, index }: DurablePosition): void {
+  onPositionLost(peer: ReplicaId, { group, index }: DurablePosition, shards: ShardReplicas): void {
     // A node under repair is known to lack entries, so a rollback cannot be told from that damage.
     if (this.isRepairing) return;
     this.#suspectDataLoss(
       `it had told node ${peer} that entry ${index} of group ${group} was on its disk, so the data directory is an older copy, or the disk has lost synced writes`,
+      shards,
     );
   }
 
@@ -462,11 +458,11 @@ export class Admission {
    * Starts log repair and notifies the peers at once, so that leaders stop counting this node's earlier
    * acknowledgements.
    */
-  #suspectDataLoss(reason: string): void {
+  #suspectDataLoss(reason: string, shards: ShardReplicas): void {
     if (!this.#repair.suspectDataLoss(reason)) return;
     const { storage, logger, network, nodeId } = this.#options;
     storage.incarnations.setRollbackSuspected(reason);
-    this.#listener?.onDataLossSuspected();
+    shards.stopAllReplicasAsLost();
     logger.error(
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
@@ -476,7 +472,7 @@ export class Admission {
       },
     );
     network.announce();
-    this.#listener?.onMembershipStateChange();
+    this.#options.onMembershipStateChange(this);
   }
 
   /** Called when a connection to a peer fails or is refused, and with null when that error is cleared. */
@@ -521,12 +517,12 @@ export class Admission {
     const { duplicateNodeWarning } = this.#peerTable;
     if (duplicateNodeWarning === this.#duplicateNodeWarning) return;
     this.#duplicateNodeWarning = duplicateNodeWarning;
-    this.#listener?.onMembershipStateChange();
+    this.#options.onMembershipStateChange(this);
   }
 
   #onIdentityMismatch(reason: string): void {
     this.#warnings.onIdentityMismatch(reason, this.membership.directoryId);
-    this.#listener?.onMembershipStateChange();
+    this.#options.onMembershipStateChange(this);
   }
 }
 

@@ -84,12 +84,12 @@ export class PeerEvents implements NetworkHandler {
   }
 
   onHello(hello: PeerHello): void {
-    const { admission, scheduler, partitionDetector } = this.#options;
+    const { admission, lifecycle, scheduler, partitionDetector } = this.#options;
     try {
-      admission.onHello(hello);
+      admission.onHello(hello, lifecycle);
       const position = hello.knownDurablePosition;
       if (position !== undefined && hasLostPosition(scheduler.find(position.group), position))
-        admission.onPositionLost(hello.node, position);
+        admission.onPositionLost(hello.node, position, lifecycle);
       if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
     } catch (error) {
       this.localNode.fail(error);
