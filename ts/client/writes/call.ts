@@ -14,7 +14,7 @@ export interface WriteLocation {
   /** Removes a call that timed out or was aborted. Returns 'not-applied', or 'unknown' if it may still be applied. */
   withdraw(call: WriteCall): Outcome;
   /** True if the writes here may still be applied, even if their calls have already been rejected. */
-  readonly isInDoubt?: boolean;
+  readonly mayStillApply?: boolean;
   /** The most recent error that kept the write from being sent or accepted. */
   readonly lastError: EraftError | undefined;
 }
@@ -72,7 +72,7 @@ export class WriteCall extends Call {
 
   /** True if the call is pending, or if it has been rejected although its batch was sent and may still be applied. */
   get mayStillApply(): boolean {
-    return !this.isSettled || this.location?.isInDoubt === true;
+    return !this.isSettled || this.location?.mayStillApply === true;
   }
 
   withdraw(): Outcome {

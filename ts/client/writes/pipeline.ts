@@ -595,7 +595,7 @@ class SessionBatch implements ResponseHandler, WriteLocation {
    * True if the batch may still be applied. This holds for as long as it is in its session, even if it is
    * `certainlyNotProposed`, because it will then be sent again.
    */
-  get isInDoubt(): boolean {
+  get mayStillApply(): boolean {
     return !this.hasLeftSession;
   }
 
