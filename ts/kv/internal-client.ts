@@ -1,4 +1,7 @@
-import { EraftError } from '../base/errors.js';
+import { Backoff } from '../base/backoff.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError, type ErrorCode } from '../base/errors.js';
+import { stampRequest } from '../proto/command-batch.js';
 import { decodeError } from '../proto/connection-frames.js';
 import { FRAME, frameBody } from '../proto/frame.js';
 import { malformed } from '../proto/table-reader.js';
@@ -9,12 +12,15 @@ import type { Router } from './routing/router.js';
 /** The body of the expected response, which is valid only during the callback, or the reason why there is none. */
 export type InternalResponse = Uint8Array | EraftError;
 
+/** The errors of a request that was forwarded to a node that has stopped, or that no longer leads. */
+const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
+const RETRY_DELAYS = { initialMs: 10, maxMs: 500 };
 const NOTIFY_TIMEOUT_MS = 1_000;
 const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
 
 /**
  * Sends the requests that the node makes on its own behalf. A request is routed like that of a client, by the group and
- * with the timeout in its header, unless it is addressed to a peer. It is sent once; retries are up to the caller.
+ * with the timeout in its header, unless it is addressed to a peer. It is sent once; see `retryLeaderChanges`.
  */
 export class InternalClient {
   readonly #router: Router;
@@ -68,6 +74,54 @@ export class InternalClient {
   }
 }
 
+/** The entry point of client requests, which `KvService` provides. */
+export interface ClientFrameHandler {
+  handle(frame: Uint8Array, requester: Requester): void;
+}
+
+/**
+ * Like `InternalClient.request`, but with only the rights of a client, for a listener that acts on a client's behalf.
+ * It fills in the frame's header, and `decode` may keep its argument.
+ */
+export function requestAsClient<T>(
+  service: ClientFrameHandler,
+  { frame, kind, group, timeoutMs }: { frame: Uint8Array; kind: number; group: number; timeoutMs: number },
+  responseKind: number,
+  decode: (body: Uint8Array) => T,
+): Promise<T> {
+  // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
+  stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
+  const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
+  return responseTo((requester) => service.handle(frame, requester), responseKind, decodeCopy);
+}
+
+/**
+ * Repeats `attempt` while it fails because the leader has changed, until `deadline`. The attempt must be idempotent.
+ * After an attempt with an unknown outcome, no error is reported as `not-applied`.
+ */
+export async function retryLeaderChanges<T>(clock: Clock, deadline: number, attempt: () => Promise<T>): Promise<T> {
+  const backoff = new Backoff(clock, /* no jitter */ () => 0, RETRY_DELAYS);
+  const waitToRetry = () =>
+    new Promise<boolean>((resolve) => {
+      const delayMs = backoff.wait(() => resolve(true)) ?? 0;
+      if (clock.now() + 2 * delayMs < deadline) return;
+      backoff.cancel();
+      resolve(false);
+    });
+  for (let isInDoubt = false; ; ) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      isInDoubt ||= error.outcome === 'unknown';
+      if (LEADER_CHANGE_CODES.includes(error.code) && (await waitToRetry())) continue;
+      if (!isInDoubt || error.outcome === 'unknown') throw error;
+      const message = `the write was sent and may have been applied: ${error.message}`;
+      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
+    }
+  }
+}
+
 /** Returns the requester of one internal request. It skips leader hints, which can precede the response. */
 function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
   return {
@@ -94,8 +148,8 @@ export function copyBody(body: Uint8Array): Uint8Array {
   return new Uint8Array(body);
 }
 
-/** The promise form of `internalRequester`. A listener uses it directly, to send with only the rights of a client. */
-export function responseTo<T>(
+/** The promise form of `internalRequester`. */
+function responseTo<T>(
   send: (requester: Requester) => void,
   responseKind: number,
   decode: (body: Uint8Array) => T,

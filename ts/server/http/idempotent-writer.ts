@@ -13,14 +13,13 @@
 //          (native/core/src/store/apply/sessions.rs).
 // Tested:  test/server/idempotency.test.ts (duplicates sent concurrently, after a restart, and to another node).
 
-import { Backoff } from '../../base/backoff.js';
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
-import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
 import type { Condition } from '../../client/key-value.js';
 import { conditionCommand, operationCommand, transactCommand } from '../../client/options.js';
-import { copyBody, responseTo } from '../../kv/internal-client.js';
-import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
+import { isUnassignedGroup } from '../../kv/admin/system-keys.js';
+import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import {
   allocateWriteFrame,
   COMMAND_FLAG,
@@ -28,16 +27,13 @@ import {
   encodeRegisterFrame,
   generateSessionSecret,
   type SessionCredentials,
-  stampRequest,
   stampSession,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
-import { decodeScanPage } from '../../proto/scan-frames.js';
 import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
-import { encodeSystemScan, GROUP_COUNTER_KEY } from '../../proto/system-frames.js';
 import type { FrameHandler } from '../node-interface.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
@@ -48,9 +44,6 @@ const RESULTS_RETAINED = 16;
 const EMPTY = new Uint8Array(0);
 /** The size limit of the Idempotency-Key header. */
 const HEADER_BYTES_MAX = 1 * KiB;
-/** The errors of a request that was forwarded to a node that has stopped, or that no longer leads. */
-const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
-const RETRY_DELAYS = { initialMs: 10, maxMs: 500 };
 const SESSION_EXPIRED_MESSAGE =
   'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
@@ -116,7 +109,8 @@ export class IdempotentWriter {
       const secret = generateSessionSecret(this.#random);
       const frame = encodeRegisterFrame(secret);
       const deadline = this.#clock.now() + timeoutMs;
-      const result = await this.#retryLeaderChanges(deadline, () => this.#sendWrite(frame, group, deadline));
+      // A session that is opened twice only leaves an unused one behind.
+      const result = await retryLeaderChanges(this.#clock, deadline, () => this.#sendWrite(frame, group, deadline));
       if (result.status === BATCH_STATUS.wrongShard) continue;
       const name = `${result.firstRevision}-${Buffer.from(secret).toString('hex')}`;
       return group === META_GROUP ? name : `${group}.${name}`;
@@ -135,11 +129,14 @@ export class IdempotentWriter {
   async write(idempotencyKey: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
     const { group } = idempotencyKey;
     const deadline = this.#clock.now() + timeoutMs;
-    // Groups are never deleted, so a session whose group does not exist must predate a restore or a recovery.
-    if (!this.#isKnownGroup(group) && (await this.#isUnassignedGroup(group, timeoutMs)))
+    // Groups are never deleted, so a session whose group does not exist must predate a restore or a recovery. The
+    // check leaves time for the write, which does not need the meta group.
+    if (!this.#isKnownGroup(group) && (await isUnassignedGroup(this.#service, group, timeoutMs / 4)))
       throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     try {
-      const result = await this.#retryLeaderChanges(deadline, () => this.#execute(idempotencyKey, write, deadline));
+      const result = await retryLeaderChanges(this.#clock, deadline, () =>
+        this.#execute(idempotencyKey, write, deadline),
+      );
       return decodeWriteResult(result, write);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || this.#isKnownGroup(group)) throw error;
@@ -152,59 +149,6 @@ export class IdempotentWriter {
     if (!this.#knownGroups.has(group))
       for (const shard of this.#service.shardMap.shards) this.#knownGroups.add(shard.group);
     return this.#knownGroups.has(group);
-  }
-
-  /**
-   * Returns true if this cluster has certainly never assigned the id `group`. The shard map cannot prove that, because
-   * it may lack the latest split. The meta group's counter of group ids can, because it is incremented before a split.
-   */
-  async #isUnassignedGroup(group: number, timeoutMs: number): Promise<boolean> {
-    try {
-      const frame = encodeSystemScan(GROUP_COUNTER_KEY, `${GROUP_COUNTER_KEY}\0`, /* limit */ 1);
-      // Leave time for the write, which does not need the meta group.
-      const { entries } = await this.#send(
-        frame,
-        FRAME.scan,
-        FRAME.scanPage,
-        META_GROUP,
-        timeoutMs / 4,
-        decodeScanPage,
-      );
-      const assignedCount = entries.next() ? Number(Buffer.from(entries.copyValue()).toString()) : 0;
-      return group > FIRST_SHARD + assignedCount;
-    } catch (error) {
-      if (!EraftError.is(error)) throw error;
-      // The meta group rejects reads of system keys until the first split. Until then, it is the only group.
-      return error.code === 'ERAFT_WRONG_SHARD';
-    }
-  }
-
-  /**
-   * Repeats `attempt` while it fails because the leader has changed, until `deadline`. That is safe because the
-   * session deduplicates writes, and a session that was opened twice only leaves an unused one behind. After an attempt
-   * with an unknown outcome, no error is reported as `not-applied`.
-   */
-  async #retryLeaderChanges<T>(deadline: number, attempt: () => Promise<T>): Promise<T> {
-    const backoff = new Backoff(this.#clock, /* no jitter */ () => 0, RETRY_DELAYS);
-    const waitToRetry = () =>
-      new Promise<boolean>((resolve) => {
-        const delayMs = backoff.wait(() => resolve(true)) ?? 0;
-        if (this.#clock.now() + 2 * delayMs < deadline) return;
-        backoff.cancel();
-        resolve(false);
-      });
-    for (let isInDoubt = false; ; ) {
-      try {
-        return await attempt();
-      } catch (error) {
-        if (!EraftError.is(error)) throw error;
-        isInDoubt ||= error.outcome === 'unknown';
-        if (LEADER_CHANGE_CODES.includes(error.code) && (await waitToRetry())) continue;
-        if (!isInDoubt || error.outcome === 'unknown') throw error;
-        const message = `the write was sent and may have been applied: ${error.message}`;
-        throw new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error });
-      }
-    }
   }
 
   /**
@@ -234,21 +178,8 @@ export class IdempotentWriter {
 
   #sendWrite(frame: Buffer, group: number, deadline: number): Promise<ResultReader> {
     const timeoutMs = deadline - this.#clock.now();
-    return this.#send(frame, FRAME.write, FRAME.writeReply, group, timeoutMs, (body) => new ResultReader(body));
-  }
-
-  #send<T>(
-    frame: Uint8Array,
-    kind: number,
-    responseKind: number,
-    group: number,
-    timeoutMs: number,
-    decode: (body: Uint8Array) => T,
-  ): Promise<T> {
-    // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
-    stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
-    const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
-    return responseTo((requester) => this.#service.handle(frame, requester), responseKind, decodeCopy);
+    const request = { frame, kind: FRAME.write, group, timeoutMs };
+    return requestAsClient(this.#service, request, FRAME.writeReply, (body) => new ResultReader(body));
   }
 }
 
