@@ -162,7 +162,7 @@ const RESULT_BUFFER_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 /** Iterates over the output of `StateMachine.takeResults` without copying: by log entry, and within it by batch. */
 export class ResultCursor {
   /** The current batch's result is `buffer[batchStart, batchEnd)`. The caller may overwrite the bytes before it. */
-  buffer = new Uint8Array(RESULT_BUFFER_BYTES);
+  buffer: Uint8Array = new Uint8Array(RESULT_BUFFER_BYTES);
   batchStart = 0;
   batchEnd = 0;
   index = 0;

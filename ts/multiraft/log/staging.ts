@@ -9,7 +9,7 @@ export function recordBytes(payloadBytes: number): number {
   return RECORD_HEADER_BYTES + Math.ceil(payloadBytes / RECORD_ALIGN) * RECORD_ALIGN;
 }
 
-export const NO_BYTES = new Uint8Array(0);
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
 const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
 const POOL_BYTES_MAX = 16 * 1024 * 1024;
