@@ -165,6 +165,36 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   deleteMemoryDisk('failing');
 });
 
+/** Writes two entries, and fails the sync of the second. Some of its sectors then exist only in the page cache. */
+async function openWithFailedSync(name: string): Promise<StorageDriver> {
+  const driver = await StorageDriver.open(inMemoryOptions(name, 1));
+  driver.submit(putBatch({ synced: '1' }));
+  runUntilIdle(driver.storage);
+  driver.submit(putBatch({ unsynced: 'x'.repeat(10_000) }));
+  driver.storage.failOperation(2, 'error'); // Operation 1 is the write, and operation 2 is the fsync.
+  runUntilIdle(driver.storage);
+  return driver;
+}
+
+test('a failed WAL sync fails the storage engine, although a second sync would succeed', async () => {
+  const { storage } = await openWithFailedSync('failed-sync');
+  assert.equal(storage.poll().durableSeq, 1);
+  assert.equal(storage.failure()?.code, 'ERAFT_FAILED');
+  storage.crash(1);
+  deleteMemoryDisk('failed-sync');
+});
+
+test('an entry that a restart recovers from the page cache after a failed sync survives a power loss', async () => {
+  const name = 'page-cache';
+  await (await openWithFailedSync(name)).close();
+  for (const seed of [2, 3]) {
+    const reopened = await StorageDriver.open(inMemoryOptions(name, seed));
+    assert.equal(reopened.lastIndex, 2);
+    reopened.storage.crash(seed);
+  }
+  deleteMemoryDisk(name);
+});
+
 /** Runs a simulated workload with three crashes, and returns the observable state after each step. */
 async function runAndTrace(seed: number): Promise<string> {
   const name = `trace-${seed}`;
