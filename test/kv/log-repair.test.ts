@@ -140,3 +140,25 @@ test('a node that loses power just after its repair from a rollback is not repai
   sim.runUntil(() => isRepairing() || node.raft?.leader === leader, 'the node to hear from its peers');
   assert.equal(isRepairing(), false);
 });
+
+test('a node whose repair waits for an absent peer forwards requests to the leader', async () => {
+  await using sim = await Simulation.start({ seed: 542, ids: [1, 2, 3, 4, 5] });
+  const leader = sim.waitForLeader();
+  const [repaired = 0, absent = 0] = [1, 2, 3].filter((id) => id !== leader);
+  const node = sim.node(repaired);
+  await node.stop();
+  node.copyDirectory();
+  await node.start();
+  sim.run(2_000);
+  await node.stop();
+  await sim.crash(absent);
+  node.rollBack();
+  await node.start();
+  sim.run(5_000);
+  const client = new FrameClient(sim);
+  write(client, repaired, 'key');
+  const response = client.call(repaired, readFrame(['key'], { deadlineMs: 10_000 }));
+  assert.deepEqual(response.kind === 'values' ? response.values : response, ['of key']);
+  assert.equal(node.multiRaft?.cluster.isRepairingLog, true);
+  assert.equal(node.raft?.leader, 0);
+});
