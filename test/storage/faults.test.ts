@@ -165,11 +165,13 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   deleteMemoryDisk('failing');
 });
 
-/** Writes two entries, and fails the sync of the second. Some of its sectors then exist only in the page cache. */
-async function openWithFailedSync(name: string): Promise<StorageDriver> {
+/** Syncs some entries, and fails the sync of one more. Some of its sectors may then exist only in the page cache. */
+async function openWithFailedSync(name: string, syncedCount = 1): Promise<StorageDriver> {
   const driver = await StorageDriver.open(inMemoryOptions(name, 1));
-  driver.submit(putBatch({ synced: '1' }));
-  runUntilIdle(driver.storage);
+  for (let n = 0; n < syncedCount; n++) {
+    driver.submit(putBatch({ synced: '1' }));
+    runUntilIdle(driver.storage);
+  }
   driver.submit(putBatch({ unsynced: 'x'.repeat(10_000) }));
   driver.storage.failOperation(2, 'error'); // Operation 1 is the write, and operation 2 is the fsync.
   runUntilIdle(driver.storage);
@@ -186,13 +188,16 @@ test('a failed WAL sync fails the storage engine, although a second sync would s
 
 test('an entry that a restart recovers from the page cache after a failed sync survives a power loss', async () => {
   const name = 'page-cache';
-  await (await openWithFailedSync(name)).close();
-  for (const seed of [2, 3]) {
-    const reopened = await StorageDriver.open(inMemoryOptions(name, seed));
-    assert.equal(reopened.lastIndex, 2);
-    reopened.storage.crash(seed);
+  // The number of earlier operations decides which sectors the failed sync loses.
+  for (let syncedCount = 1; syncedCount <= 10; syncedCount++) {
+    await (await openWithFailedSync(name, syncedCount)).close();
+    for (const seed of [2, 3]) {
+      const reopened = await StorageDriver.open(inMemoryOptions(name, seed));
+      assert.equal(reopened.lastIndex, syncedCount + 1);
+      reopened.storage.crash(seed);
+    }
+    deleteMemoryDisk(name);
   }
-  deleteMemoryDisk(name);
 });
 
 /** Runs a simulated workload with three crashes, and returns the observable state after each step. */
