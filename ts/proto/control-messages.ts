@@ -31,6 +31,7 @@ export interface ShardDescriptor {
   readonly system: boolean;
   /** The ids of the nodes that have a voter. */
   readonly nodes: readonly number[];
+  /** The ids of the nodes that have a learner, or a voter that a joint configuration is removing. */
   readonly learners: readonly number[];
   /** The log index of the configuration entry that defines these members. */
   readonly confIndex: number;

@@ -61,7 +61,7 @@ export interface ShardInfo {
   /** The key range [start, end), base64-encoded. An empty bound means unbounded. */
   readonly start: string;
   readonly end: string;
-  /** The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving the shard. */
+  /** The ids of the nodes that have a voter. `learners` lists the nodes that are still receiving or leaving the shard. */
   readonly nodes: readonly number[];
   readonly learners: readonly number[];
   /** The leader's node id, or zero if no leader is known. */

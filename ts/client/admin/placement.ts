@@ -15,7 +15,7 @@ export interface ShardInfo {
   readonly end: OwnedBytes | undefined;
   /** The ids of the nodes that store the shard, in ascending order. */
   readonly nodes: readonly number[];
-  /** The ids of the nodes that are still receiving the shard's data. */
+  /** The ids of the nodes that are still receiving the shard's data or, in the last step of a move, leaving it. */
   readonly learners: readonly number[];
   /** The id of the node that leads the shard, or `null` if it has no leader. */
   readonly leader: number | null;

@@ -156,12 +156,16 @@ export class DescriptorBroadcast {
   #buildDescriptor({ groupId, conf, confIndex, appliedIndex }: Replica, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(groupId);
     if (range === null) return null;
-    const { voters, learners } = confStateOf(conf);
+    const { voters, outgoing, learners } = confStateOf(conf);
+    const nodes = voters.map(nodeOf);
+    // A joint configuration still needs a quorum of its outgoing voters. Listing them with the learners marks the move
+    // as unfinished, and so keeps their nodes from being removed from the cluster.
+    const outgoingNodes = outgoing.map(nodeOf).filter((node) => !nodes.includes(node));
     const { verdict } = conf;
     const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
       ...{ group: groupId, start, end, system: range.system },
-      ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
+      ...{ nodes, learners: [...new Set([...learners.map(nodeOf), ...outgoingNodes])], confIndex },
       ...{ leader: term === 0 ? 0 : this.#options.nodeId, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: appliedIndex, origin: conf.origin },
       ...(verdict && { verdict: { ...verdict, diverged: verdict.diverged.map(nodeOf) } }),
