@@ -16,7 +16,7 @@ export type InternalResponse = Uint8Array | EraftError;
 const LEADER_CHANGE_CODES: readonly ErrorCode[] = ['ERAFT_NOT_LEADER', 'ERAFT_UNAVAILABLE', 'ERAFT_OUTCOME_UNKNOWN'];
 const RETRY_DELAYS = { initialMs: 10, maxMs: 500 };
 const NOTIFY_TIMEOUT_MS = 1_000;
-const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };
+const DISCARD_RESPONSE: Requester = { alive: true, isInternal: true, reply: () => undefined };
 
 /**
  * Sends the requests that the node makes on its own behalf. A request is routed like that of a client, by the group and
@@ -31,16 +31,12 @@ export class InternalClient {
 
   /** Calls `onResponse` exactly once, possibly before it returns. `responseKind` is the expected `FRAME` value. */
   send(frame: Uint8Array, responseKind: number, onResponse: (response: InternalResponse) => void): void {
-    this.#router.handle(frame, internalRequester(responseKind, onResponse), /* isInternal */ true);
+    this.#router.handle(frame, internalRequester(responseKind, onResponse));
   }
 
   /** Resolves with the result of `decode`, whose argument is valid only during the call. */
   request<T>(frame: Uint8Array, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return responseTo(
-      (requester) => this.#router.handle(frame, requester, /* isInternal */ true),
-      responseKind,
-      decode,
-    );
+    return responseTo((requester) => this.#router.handle(frame, requester), responseKind, decode);
   }
 
   /** Like `request`, but `node` itself must respond. Rejects with ERAFT_UNAVAILABLE if that node is unreachable. */
@@ -66,7 +62,7 @@ export class InternalClient {
 
   /** Sends a request whose outcome does not matter. */
   notify(frame: Uint8Array): void {
-    this.#router.handle(frame, DISCARD_RESPONSE, /* isInternal */ true);
+    this.#router.handle(frame, DISCARD_RESPONSE);
   }
 
   notifyPeer(node: number, frame: Uint8Array): void {
@@ -92,7 +88,7 @@ export function requestAsClient<T>(
   // Each request has its own requester, so ids need not differ. Zero is the id of leader hints.
   stampRequest(frame, kind, /* requestId */ 1, Math.max(1, Math.ceil(timeoutMs)), group);
   const decodeCopy = (body: Uint8Array): T => decode(copyBody(body));
-  return responseTo((requester) => service.handle(frame, requester), responseKind, decodeCopy);
+  return responseTo(({ reply }) => service.handle(frame, { alive: true, reply }), responseKind, decodeCopy);
 }
 
 /**
@@ -126,6 +122,7 @@ export async function retryLeaderChanges<T>(clock: Clock, deadline: number, atte
 function internalRequester(responseKind: number, onResponse: (response: InternalResponse) => void): Requester {
   return {
     alive: true,
+    isInternal: true,
     reply(frame) {
       if (frame[0] !== FRAME.leader) onResponse(readResponse(frame, responseKind));
     },

@@ -15,6 +15,8 @@ export interface Requester extends ResponseSink {
   readonly sink?: ResponseSink;
   /** The id that a forwarding peer gave to the request. Unlike the client's request id, it is unique for the sink. */
   readonly forwardId?: number;
+  /** True if this node sends the request on its own behalf (internal-client.ts). */
+  readonly isInternal?: boolean;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;
 }

@@ -300,3 +300,10 @@ test('a snapshot of 100 shards counts as one read snapshot, and one client canno
   assert.deepEqual(await harness.runUntilDone(getManyValues(kv, keys)), keys);
   for (const readRemaining of openScans) assert.deepEqual(await readRemaining(), keys.slice(1));
 });
+
+test('a snapshot and a transaction may span more remote shards than forwardFramesMax', async () => {
+  await using harness = await openThreeShards(1950, { options: { limits: { forwardFramesMax: 1 } } });
+  const kv = localClientOn(harness, 1);
+  await harness.runUntilDone(kv.transact(SHARD_KEYS.map((put) => ({ put, value: '1' }))));
+  assert.deepEqual(await harness.runUntilDone(scanValues(kv)), ['1', '1', '1']);
+});

@@ -13,6 +13,11 @@ import type { Network } from '../../transport/network.js';
 import { type PendingRequest, RequestBudget } from '../pending-request.js';
 import type { Counters } from '../status/metrics.js';
 
+/**
+ * The limit on the node's own requests. One transaction or snapshot needs a request to each of its shards at the same
+ * time, so it could never finish if it shared a small or exhausted budget with the requests of clients.
+ */
+const INTERNAL_FRAMES_MAX = 65_536;
 /** The lower limit of `#sweepThreshold`. */
 const SWEEP_THRESHOLD_MIN = 1024;
 
@@ -61,6 +66,7 @@ export class Forwarder {
   readonly #inFlight = new NumberMap<ForwardedRequest>();
   readonly #requestBudget: RequestBudget;
   readonly #longPollBudget: RequestBudget;
+  readonly #internalBudget = new RequestBudget(INTERNAL_FRAMES_MAX, Number.POSITIVE_INFINITY);
   #nextId: number;
   // With this many requests in flight, `forward` first removes the abandoned ones.
   #sweepThreshold = SWEEP_THRESHOLD_MIN;
@@ -73,7 +79,7 @@ export class Forwarder {
     this.#longPollBudget = new RequestBudget(Math.ceil(deps.limits.forwardFramesMax / 2), Number.POSITIVE_INFINITY);
   }
 
-  /** The number of forwarded requests that await a response, without the long polls of watches. */
+  /** The number of forwarded client requests that await a response, without the long polls of watches. */
   get pendingCount(): number {
     return this.#requestBudget.frames;
   }
@@ -88,8 +94,7 @@ export class Forwarder {
   forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
     const { network, cluster, clock, counters, turns } = this.#deps;
     if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
-    const isLongPoll = pending.isWatch && decodeChangeRequest(frameBody(frame), pending.group).longPoll;
-    const budget = isLongPoll ? this.#longPollBudget : this.#requestBudget;
+    const budget = this.#budgetOf(frame, pending);
     if (!budget.hasCapacityFor(pending, /* bytes */ 0)) {
       const message = `too many forwarded requests are waiting for a response (${budget.frames}). Retry later`;
       pending.reject(new EraftError('ERAFT_OVERLOADED', message));
@@ -112,6 +117,12 @@ export class Forwarder {
     if (pending.kind !== FRAME.status) counters.forwarded++;
     turns.requestNetworkFlush();
     return true;
+  }
+
+  #budgetOf(frame: Uint8Array, pending: PendingRequest): RequestBudget {
+    if (pending.requester.isInternal) return this.#internalBudget;
+    const isLongPoll = pending.isWatch && decodeChangeRequest(frameBody(frame), pending.group).longPoll;
+    return isLongPoll ? this.#longPollBudget : this.#requestBudget;
   }
 
   /**

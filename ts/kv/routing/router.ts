@@ -65,11 +65,11 @@ export class Router implements Rejector {
     this.#handlers[kind] = handler;
   }
 
-  /** Handles a frame from a client, or with `isInternal`, from this node. Only nodes may send transaction steps. */
-  handle(frame: Uint8Array, requester: Requester, isInternal = false): void {
+  /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
+  handle(frame: Uint8Array, requester: Requester): void {
     let header: FrameHeader;
     try {
-      header = readValidHeader(frame, isInternal);
+      header = readValidHeader(frame, requester.isInternal === true);
     } catch (error) {
       const requestId = frame.length >= REQUEST_ID_END_OFFSET ? readRequestId(frame) : 0;
       requester.reply(encodeError(asEraftError(error), META_GROUP, requestId));
