@@ -141,7 +141,7 @@ test('a node that loses power just after its repair from a rollback is not repai
   assert.equal(isRepairing(), false);
 });
 
-test('a node whose repair waits for an absent peer forwards requests to the leader', async () => {
+test('a node whose repair waits for an absent peer is not ready until that peer returns', async () => {
   await using sim = await Simulation.start({ seed: 542, ids: [1, 2, 3, 4, 5] });
   const leader = sim.waitForLeader();
   const [repaired = 0, absent = 0] = [1, 2, 3].filter((id) => id !== leader);
@@ -155,10 +155,9 @@ test('a node whose repair waits for an absent peer forwards requests to the lead
   node.rollBack();
   await node.start();
   sim.run(5_000);
-  const client = new FrameClient(sim);
-  write(client, repaired, 'key');
-  const response = client.call(repaired, readFrame(['key'], { deadlineMs: 10_000 }));
-  assert.deepEqual(response.kind === 'values' ? response.values : response, ['of key']);
-  assert.equal(node.multiRaft?.cluster.isRepairingLog, true);
-  assert.equal(node.raft?.leader, 0);
+  const { service } = sim.kvNode(repaired);
+  assert.notEqual(service.notReadyReason, undefined);
+  await sim.node(absent).start();
+  sim.runUntil(() => service.notReadyReason === undefined, 'the node to become ready');
+  write(new FrameClient(sim), repaired, 'key');
 });

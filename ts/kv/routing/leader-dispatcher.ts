@@ -121,15 +121,13 @@ export class LeaderDispatcher {
   }
 
   /**
-   * Returns whether a local replica hears from no leader, while this node can reach the group's leader. That happens
-   * if the path leads through a relay, which passes no Raft messages, and while log repair waits for the terms of the
-   * peers. The replica falls behind, so requests are routed as if it did not exist.
+   * Returns whether a local replica hears from no leader, while this node can reach the group's leader through a relay.
+   * Raft messages are not relayed, so the replica falls behind, and requests are routed as if it did not exist.
    */
   isCutOffFromLeader(replica: ReplicaView): boolean {
     if (replica.leader !== 0) return false;
-    const { cluster, network } = this.#deps;
-    const leader = cluster.shardMap.find(replica.groupId)?.leader ?? 0;
-    return cluster.links.relayTo(leader) !== undefined || (cluster.isRepairingLog && network.connected(leader));
+    const { cluster } = this.#deps;
+    return cluster.links.relayTo(cluster.shardMap.find(replica.groupId)?.leader ?? 0) !== undefined;
   }
 
   #stillPending(route: Route): QueuedRequest[] {

@@ -108,10 +108,12 @@ export class Readiness {
 
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
   #reachesShardLeader(): boolean {
-    const { shardMap, metaReplica, links } = this.#deps.cluster;
+    const { shardMap, metaReplica, links, isRepairingLog } = this.#deps.cluster;
     // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;
+    // Requests then wait for the local replica, which ignores the leader while log repair waits for the peers' terms.
+    if (isUnsplit && isRepairingLog) return false;
     return shardMap.shards.some(({ leader }) => links.canReach(leader));
   }
 }
