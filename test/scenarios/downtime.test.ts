@@ -138,3 +138,21 @@ test('a jump of all wall clocks expires keys, but neither passes on a lock nor r
   await harness.runFor(200);
   assert.deepEqual(order, [0, 1]);
 });
+
+test('an expired key is deleted although the wall clocks run fast and only one entry may be uncommitted', async () => {
+  const options = { limits: { uncommittedBytesMax: 1 } };
+  await using harness = await ShardedHarness.open({ seed: 8, nodes: 3, splits: '', options });
+  await putKeys(harness, 'a2');
+  let isDeleted = false;
+  const watching = (async () => {
+    for await (const change of harness.textKv.watch()) if ('key' in change && !('value' in change)) break;
+    isDeleted = true;
+  })();
+  // The clocks gain more than their tolerance between two attempts to expire the key, so a no-op entry precedes each.
+  for (let step = 0; step < 50; step++) {
+    for (const { wallClock } of harness.sim.nodes) wallClock.errorMs += 20;
+    await harness.runFor(100);
+  }
+  assert.ok(isDeleted);
+  await watching;
+});

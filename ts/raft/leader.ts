@@ -191,9 +191,9 @@ export class LeaderState {
   }
 
   /** Appends an entry whose encoded size is `bytes`, and returns its index or the reason for rejecting it. */
-  propose(bytes: number): ProposeResult {
+  propose(bytes: number, exemptBytes = 0): ProposeResult {
     if (this.#transfer.sentTimeoutNow) return { rejected: 'not-leader' };
-    const uncommitted = this.#log.uncommittedBytes;
+    const uncommitted = this.#log.uncommittedBytes - exemptBytes;
     if (uncommitted > 0 && uncommitted + bytes > this.#config.uncommittedBytesMax)
       return { rejected: 'uncommitted-limit' };
     const index = this.#log.append(this.term, bytes);

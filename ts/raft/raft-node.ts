@@ -371,9 +371,11 @@ export class RaftNode {
   /**
    * Appends an entry whose encoded size, including its header, is `bytes`. The caller keeps the payload, and must write
    * the returned index and the current term into that header before it takes the next Ready.
+   *
+   * @param exemptBytes - The uncommitted bytes that do not count toward `uncommittedBytesMax` in this call.
    */
-  propose(bytes: number): ProposeResult {
-    return this.#leaderState?.propose(bytes) ?? { rejected: 'not-leader' };
+  propose(bytes: number, exemptBytes = 0): ProposeResult {
+    return this.#leaderState?.propose(bytes, exemptBytes) ?? { rejected: 'not-leader' };
   }
 
   /**

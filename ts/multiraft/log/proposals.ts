@@ -180,9 +180,11 @@ export class Proposer {
   /** Turns the accumulated commands into log entries, and reports the outcome for each record. */
   proposeCommands(listener: ReplicaListener | null): void {
     const { raft, proposals } = this.#options;
-    this.#renewUnixTime();
+    // The no-op entry must not displace the commands that caused it. While the clocks drift apart, each retry could
+    // cause another one, and be rejected again although the group is idle.
+    const exemptBytes = this.#renewUnixTime() ? NOOP_ENTRY_BYTES : 0;
     for (const record of proposals.drain()) {
-      const proposed = raft.propose(paddedSizeOf(record));
+      const proposed = raft.propose(paddedSizeOf(record), exemptBytes);
       if ('rejected' in proposed) listener?.onNotProposed(record, proposed.rejected);
       else {
         this.#seal(proposed.index, RECORD_KINDS.commands, record);
@@ -194,14 +196,14 @@ export class Proposer {
   /**
    * Called before commands are proposed. Appends a no-op entry if the wall clocks and log time have moved apart: after
    * a long idle period, a suspend, or the correction of a clock. Otherwise the next leader would take the difference
-   * for downtime, and charge it to the TTLs that these commands set.
+   * for downtime, and charge it to the TTLs that these commands set. Returns whether it appended the entry.
    */
-  #renewUnixTime(): void {
+  #renewUnixTime(): boolean {
     const { raft, wallClocks, logTail } = this.#options;
-    if (raft.role !== 'leader') return;
+    if (raft.role !== 'leader') return false;
     const shiftMs = wallClocks.latest(raft.conf) - logTail.time.now - this.#unixTimeOffset;
     // `shiftMs` is NaN if the time was and still is unknown.
-    if (shiftMs > CLOCK_TOLERANCE_MS || shiftMs < -UNIX_TIME_EXCESS_MS_MAX) this.proposeNoop();
+    return (shiftMs > CLOCK_TOLERANCE_MS || shiftMs < -UNIX_TIME_EXCESS_MS_MAX) && this.proposeNoop();
   }
 
   /**
