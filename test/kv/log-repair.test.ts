@@ -145,6 +145,8 @@ test('a node whose repair waits for an absent peer is not ready until that peer 
   await using sim = await Simulation.start({ seed: 542, ids: [1, 2, 3, 4, 5] });
   const leader = sim.waitForLeader();
   const [repaired = 0, absent = 0] = [1, 2, 3].filter((id) => id !== leader);
+  writeMany(sim, new FrameClient(sim), leader, 3);
+  sim.run(500);
   const node = sim.node(repaired);
   await node.stop();
   node.copyDirectory();
