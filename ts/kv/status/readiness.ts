@@ -63,6 +63,9 @@ export class Readiness {
     if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
+    // While log repair waits for the peers' terms, all local replicas ignore their leaders, and requests wait for them.
+    if (cluster.isRepairingLog && cluster.metaReplica.leader === 0)
+      return 'this node is waiting for its peers in order to repair its log';
     this.tick();
     if (this.#laggingGroup !== undefined)
       return `this node is catching up with the leader of group ${this.#laggingGroup}`;
@@ -108,12 +111,10 @@ export class Readiness {
 
   /** Returns whether this node can reach the leader of at least one shard that holds client keys. */
   #reachesShardLeader(): boolean {
-    const { shardMap, metaReplica, links, isRepairingLog } = this.#deps.cluster;
+    const { shardMap, metaReplica, links } = this.#deps.cluster;
     // Until the first split, the meta group holds the client keys too. Afterwards it holds only system keys.
     const isUnsplit = shardMap.find(metaReplica.groupId)?.system !== true;
     if (isUnsplit && links.canReach(nodeOf(metaReplica.leader))) return true;
-    // Requests then wait for the local replica, which ignores the leader while log repair waits for the peers' terms.
-    if (isUnsplit && isRepairingLog) return false;
     return shardMap.shards.some(({ leader }) => links.canReach(leader));
   }
 }
