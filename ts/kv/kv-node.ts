@@ -287,8 +287,10 @@ export class KvNode {
     const isBusy = (): boolean => {
       if (transferring.some(({ transferee }) => transferee !== 0)) return true;
       const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
-      const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = this.service.gauges;
-      const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
+      const { framesWaitingForLeader, forwardsPending, internalForwardsPending, proposalsInFlight, txnStepsInFlight } =
+        this.service.gauges;
+      const inFlight =
+        framesWaitingForLeader + forwardsPending + internalForwardsPending + proposalsInFlight + txnStepsInFlight;
       return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
     };
     return new Promise((resolve) => {

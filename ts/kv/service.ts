@@ -459,6 +459,7 @@ export class KvService implements MultiRaftService {
       watchers: watcherBudget.frames,
       framesWaitingForLeader: this.#budgets.leaderWaitBudget.frames,
       forwardsPending: this.#forwarder.pendingCount,
+      internalForwardsPending: this.#forwarder.internalPendingCount,
     };
   }
 

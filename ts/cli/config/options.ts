@@ -317,7 +317,11 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum watches and lock waiters on this node. A watch counts once for each shard that it covers.',
   ),
   replicationOption('waitingBytesMax', byteSize, 'Maximum bytes of requests waiting for a leader to be elected.'),
-  replicationOption('forwardFramesMax', positiveInteger, 'Maximum pending requests that were forwarded to the leader.'),
+  replicationOption(
+    'forwardFramesMax',
+    positiveInteger,
+    'Maximum pending client requests that were forwarded to the leader.',
+  ),
   replicationOption('peerQueueBytesMax', byteSize, 'Maximum bytes queued for sending to one peer.'),
   replicationOption(
     'inflightBytesMax',

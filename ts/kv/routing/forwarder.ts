@@ -84,8 +84,13 @@ export class Forwarder {
     return this.#requestBudget.frames;
   }
 
+  /** The number of this node's own requests that await a response. */
+  get internalPendingCount(): number {
+    return this.#internalBudget.frames;
+  }
+
   /**
-   * Forwards a copy of `frame`, or rejects the request if `forwardFramesMax` requests are in flight. Long polls have
+   * Forwards a copy of `frame`, or rejects a client's request if `forwardFramesMax` are in flight. Long polls have
    * a separate budget of half that size. Each shard keeps a minimum, and a user gets its fair share (`RequestBudget`).
    *
    * @returns True if the request was forwarded or rejected. False if `target` is unreachable or its queue is full, in
