@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
 import { type ServeOptions, Store } from '../../ts/index.js';
+import { issueNodeCert } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -39,7 +40,8 @@ storeTest(
 
 storeTest('serve() judges a public address by the options with which the node was opened', async (_, dir) => {
   // The node ignores inherited options, so they must not permit the address either.
-  await using store = await Store.open(Object.assign(Object.create({ auth: true, tls: {} }), { dir }));
+  const inherited = { auth: true, tls: await issueNodeCert(1) };
+  await using store = await Store.open(Object.assign(Object.create(inherited), { dir }));
   await assert.rejects(store.serve({ listen: '0.0.0.0:0' }), { code: 'ERAFT_CONFIG', message: /insecure/ });
 });
 
