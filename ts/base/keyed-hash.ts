@@ -45,7 +45,7 @@ export class KeyedMap<K extends string | number, V> {
 
   /** Returns a copy of the keys, in insertion order. */
   keys(): K[] {
-    return Array.from(this, ([key]) => key);
+    return [...this.#entries.values()].map(([key]) => key);
   }
 
   [Symbol.iterator](): IterableIterator<readonly [K, V]> {

@@ -118,7 +118,7 @@ export class DependencyQueue implements WriteLocation {
   readonly #closedGroups = new Set<number>();
   /** The writes in pipelines other than the plain ones, in the order in which they entered them. */
   #tracked: TrackedWrite[] = [];
-  readonly #trackedByKeyHash = new Map<number, TrackedWrite[]>();
+  #trackedByKeyHash = new Map<number, TrackedWrite[]>();
   /** The pipelines whose shard has split. */
   readonly #splitBarriers = new Set<PipelineState>();
   readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
@@ -273,7 +273,8 @@ export class DependencyQueue implements WriteLocation {
   #pruneTracked(): void {
     const kept = this.#tracked.filter(({ call }) => call.mayStillApply && call.location !== this);
     this.#tracked = [];
-    this.#trackedByKeyHash.clear();
+    // After `clear`, V8 would keep the finished writes alive until the next major garbage collection.
+    this.#trackedByKeyHash = new Map();
     for (const tracked of kept) this.#addTracked(tracked);
   }
 

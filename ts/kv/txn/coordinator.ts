@@ -222,14 +222,10 @@ export class Coordinator implements ResponseInterceptor {
 
   #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
     const { lockQueue, replica, steps } = this.#deps;
-    const keys = new KeyedMap<string, boolean>();
-    for (const batch of batches) {
-      batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
-      batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
-      for (const [key, needsValue] of batch.keys) if (needsValue || !keys.has(key)) keys.set(key, needsValue);
-    }
+    for (const batch of batches) batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
+    const keys = keysOf(batches);
     const keysByGroup = new Map<number, string[]>();
-    for (const key of [...keys.keys()].sort()) {
+    for (const key of keys.keys().sort()) {
       const group = steps.groupOf(key);
       const groupKeys = keysByGroup.get(group);
       if (groupKeys === undefined) keysByGroup.set(group, [key]);
@@ -414,6 +410,17 @@ export class Coordinator implements ResponseInterceptor {
     const { replica, steps, writes } = this.#deps;
     steps.propose(writes, replica.groupId, step, onResult);
   }
+}
+
+/** Returns the union of the batches' keys, and decodes those that are not decoded yet. */
+function keysOf(batches: readonly CrossShardBatch[]): KeyedMap<string, boolean> {
+  const union = new KeyedMap<string, boolean>();
+  for (const batch of batches) {
+    batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
+    if (batches.length === 1) return batch.keys;
+    for (const [key, needsValue] of batch.keys) if (needsValue || !union.has(key)) union.set(key, needsValue);
+  }
+  return union;
 }
 
 function lockFailureMessage(shard: number): string {

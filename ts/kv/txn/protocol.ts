@@ -44,8 +44,10 @@ type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
 
 /** Decodes the result of a prepare or decide step. Returns undefined if the step failed. */
 export function readKeySetChunk(result: StepResult): KeySetChunk | undefined {
+  if (typeof result === 'string') return undefined;
   try {
-    return typeof result === 'string' ? undefined : { ...result, ...decodeTxnPayloadHeader(result.bytes) };
+    const { name, count } = decodeTxnPayloadHeader(result.bytes);
+    return { revision: result.revision, bytes: result.bytes, name, count };
   } catch {
     return undefined;
   }
@@ -173,7 +175,8 @@ export class LockAttempt {
     const { requestedKeys } = shard;
     const [firstKey = ''] = requestedKeys;
     const lastKey = requestedKeys[readSet.count - 1] ?? firstKey;
-    const lock = { ...readSet, coordinator: this.#coordinator, firstKey, lastKey };
+    const { revision, bytes, name, count } = readSet;
+    const lock = { revision, bytes, name, count, coordinator: this.#coordinator, firstKey, lastKey };
     if (shard.state === 'released') return [{ type: 'abort', lock }, ...this.#request(shard)];
     shard.locks.push(lock);
     this.#readSetBytes += lock.bytes.length;
