@@ -141,7 +141,7 @@ test('a node that loses power just after its repair from a rollback is not repai
   assert.equal(isRepairing(), false);
 });
 
-test('a node whose repair waits for an absent peer is not ready until that peer returns', async () => {
+test('a node whose repair waits for an absent peer is not ready until that peer returns and it has caught up', async () => {
   await using sim = await Simulation.start({ seed: 542, ids: [1, 2, 3, 4, 5] });
   const leader = sim.waitForLeader();
   const [repaired = 0, absent = 0] = [1, 2, 3].filter((id) => id !== leader);
@@ -159,7 +159,10 @@ test('a node whose repair waits for an absent peer is not ready until that peer 
   sim.run(5_000);
   const { service } = sim.kvNode(repaired);
   assert.notEqual(service.notReadyReason, undefined);
+  writeMany(sim, new FrameClient(sim), leader, 20);
+  const committed = sim.node(leader).multiRaft?.cluster.metaReplica.commitIndex ?? Number.NaN;
   await sim.node(absent).start();
   sim.runUntil(() => service.notReadyReason === undefined, 'the node to become ready');
+  assert.ok((node.multiRaft?.cluster.metaReplica.appliedIndex ?? 0) >= committed);
   write(new FrameClient(sim), repaired, 'key');
 });

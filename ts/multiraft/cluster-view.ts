@@ -40,7 +40,16 @@ interface ClusterViewSources {
   readonly shardMap: ShardMapView;
   readonly links: LinkView;
   readonly admission: Readonly<
-    Pick<Admission, 'membership' | 'metaReplica' | 'membershipState' | 'clientAddress' | 'warning' | 'isRepairing'>
+    Pick<
+      Admission,
+      | 'membership'
+      | 'metaReplica'
+      | 'membershipState'
+      | 'clientAddress'
+      | 'warning'
+      | 'isRepairing'
+      | 'isCollectingTerms'
+    >
   >;
   readonly peerTable: Pick<PeerTable, 'peers' | 'infoOf' | 'disconnectedFor'>;
   readonly scheduler: Readonly<Pick<Scheduler, 'all' | 'find' | 'progress' | 'entryCounts'>>;
@@ -157,6 +166,11 @@ export class ClusterView {
     return this.#sources.admission.isRepairing;
   }
 
+  /** True while log repair waits for the peers' terms. All local replicas ignore their leaders until then. */
+  get isCollectingTerms(): boolean {
+    return this.#sources.admission.isCollectingTerms;
+  }
+
   /** True after `stop` or `fail`. */
   get isStopped(): boolean {
     return this.#sources.runState.isStopped;
@@ -197,4 +211,6 @@ export interface TurnRequests {
   requestTurn(): void;
   /** Sends the queued peer messages at the end of this turn. */
   requestNetworkFlush(): void;
+  /** Calls `callback` once, after the next turn or when the node stops. The node must not have stopped yet. */
+  afterNextTurn(callback: () => void): void;
 }

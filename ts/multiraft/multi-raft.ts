@@ -261,6 +261,10 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.requestTurn();
   }
 
+  afterNextTurn(callback: () => void): void {
+    this.#scheduler.afterNextTurn(callback);
+  }
+
   stop(): void {
     this.#runState.isStopped = true;
     this.#scheduler.stop();

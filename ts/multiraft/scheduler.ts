@@ -29,6 +29,7 @@ export class Scheduler implements ReplicaScheduler {
   #isTurnRequested = false;
   #isStopped = false;
   #runTurn: (() => void) | undefined;
+  readonly #afterTurnCallbacks: (() => void)[] = [];
   readonly #clock: Clock;
   readonly #busyPoller: BusyPoller | undefined;
   readonly #quiescence: Quiescence;
@@ -59,6 +60,15 @@ export class Scheduler implements ReplicaScheduler {
 
   stop(): void {
     this.#isStopped = true;
+    this.#runAfterTurnCallbacks();
+  }
+
+  afterNextTurn(callback: () => void): void {
+    this.#afterTurnCallbacks.push(callback);
+  }
+
+  #runAfterTurnCallbacks(): void {
+    if (this.#afterTurnCallbacks.length > 0) for (const callback of this.#afterTurnCallbacks.splice(0)) callback();
   }
 
   /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
@@ -69,6 +79,7 @@ export class Scheduler implements ReplicaScheduler {
     this.#clock.endOfTurn(() => {
       this.#isTurnRequested = false;
       if (!this.#isStopped) this.#runTurn?.();
+      this.#runAfterTurnCallbacks();
     });
   };
 

@@ -47,8 +47,8 @@ interface CatchUp {
  */
 export class Readiness {
   readonly #deps: ReadinessDeps;
-  readonly #catchUps = new WeakMap<ReplicaView, CatchUp>();
-  /** A group whose replica has yet to catch up. Once undefined, it stays so. */
+  #catchUps = new WeakMap<ReplicaView, CatchUp>();
+  /** A group whose replica has yet to catch up. Once undefined, it stays so unless the log needs repair. */
   #laggingGroup: number | undefined = META_GROUP;
 
   constructor(deps: ReadinessDeps) {
@@ -63,9 +63,7 @@ export class Readiness {
     if (cluster.isStopped) return 'this node is closed';
     if (this.#isDiskStalled()) return 'the disk of this node is not responding';
     if (!this.#reachesShardLeader()) return 'this node cannot reach the leader of any shard';
-    // While log repair waits for the peers' terms, all local replicas ignore their leaders, and requests wait for them.
-    if (cluster.isRepairingLog && cluster.metaReplica.leader === 0)
-      return 'this node is waiting for its peers in order to repair its log';
+    if (cluster.isCollectingTerms) return 'this node is waiting for its peers in order to repair its log';
     this.tick();
     if (this.#laggingGroup !== undefined)
       return `this node is catching up with the leader of group ${this.#laggingGroup}`;
@@ -73,8 +71,14 @@ export class Readiness {
   }
 
   tick(): void {
-    if (this.#laggingGroup === undefined) return;
     const { cluster } = this.#deps;
+    // Log repair keeps the replicas from following their leaders, so they must catch up again afterwards.
+    if (cluster.isCollectingTerms) {
+      this.#catchUps = new WeakMap();
+      this.#laggingGroup = META_GROUP;
+      return;
+    }
+    if (this.#laggingGroup === undefined) return;
     const reachesShardLeader = this.#reachesShardLeader();
     // The requests for a shard whose replica has no data yet are forwarded, so that replica need not catch up.
     const lagging = cluster.replicas.filter((replica) => {

@@ -142,6 +142,10 @@ export class Admission {
     return this.#repair.phase !== 'intact';
   }
 
+  get isCollectingTerms(): boolean {
+    return this.#repair.isCollectingTerms;
+  }
+
   /** True in the last phase of log repair. */
   get isPersistingRepair(): boolean {
     return this.#repair.phase === 'persisting';
