@@ -32,7 +32,6 @@ export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';
 export type { KvNodeEvents } from './service.js';
 
-const TRANSFER_POLL_MS = 5;
 /**
  * The longest shutdown, in election timeouts: one for a leadership transfer to finish or abort, and one for the new
  * leader to respond to the requests that were queued meanwhile.
@@ -272,7 +271,7 @@ export class KvNode {
   /**
    * Transfers this node's leaderships in preparation for closing it. Clients follow the new leaders automatically.
    *
-   * Resolves when no request is pending on this node, or after two election timeouts at most.
+   * If the node leads any group, resolves when its requests in flight have finished, or after two election timeouts.
    *
    * @returns True if at least one transfer was started, and this node stepped down in every group in which one was.
    */
@@ -287,21 +286,19 @@ export class KvNode {
     const isBusy = (): boolean => {
       if (transferring.some(({ transferee }) => transferee !== 0)) return true;
       const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
-      const { framesWaitingForLeader, forwardsPending, internalForwardsPending, proposalsInFlight, txnStepsInFlight } =
-        this.service.gauges;
-      const inFlight =
-        framesWaitingForLeader + forwardsPending + internalForwardsPending + proposalsInFlight + txnStepsInFlight;
-      return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
+      return (
+        steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && this.service.hasRequestsInFlight)
+      );
     };
     return new Promise((resolve) => {
-      const poll = (): void => {
-        if (cluster.failure !== null || this.#clock.now() >= deadline || !isBusy())
+      const finishIfIdle = (): void => {
+        if (cluster.isStopped || this.#clock.now() >= deadline || !isBusy())
           resolve(transferring.every(({ role }) => role !== 'leader'));
-        else this.#clock.after(TRANSFER_POLL_MS, poll);
+        else this.#multiRaft.afterNextTurn(finishIfIdle);
       };
       // Wake the replicas, so that they send the messages of the transfers.
       for (const replica of this.#multiRaft.replicas) replica.schedule();
-      poll();
+      finishIfIdle();
     });
   }
 

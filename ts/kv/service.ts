@@ -233,7 +233,7 @@ export class KvService implements MultiRaftService {
     // ---- Administration
     const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
     const users = new UserHandler(
-      { cluster, wallClocks, stateMachine, clock, logger, client, userStore },
+      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore },
       settings.users,
     );
     this.access = users.access;
@@ -259,6 +259,7 @@ export class KvService implements MultiRaftService {
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
+      members,
       backups,
       crossShardSnapshots,
       compactions,
@@ -459,8 +460,14 @@ export class KvService implements MultiRaftService {
       watchers: watcherBudget.frames,
       framesWaitingForLeader: this.#budgets.leaderWaitBudget.frames,
       forwardsPending: this.#forwarder.pendingCount,
-      internalForwardsPending: this.#forwarder.internalPendingCount,
     };
+  }
+
+  /** True while a request waits for a leader, a commit or the response of another node. */
+  get hasRequestsInFlight(): boolean {
+    const { leaderWaitBudget, proposalBudget, txnStepBudget } = this.#budgets;
+    const forwarded = this.#forwarder.pendingCount + this.#forwarder.internalPendingCount;
+    return leaderWaitBudget.frames + proposalBudget.frames + txnStepBudget.frames + forwarded > 0;
   }
 
   // ---- Events of the Raft layer, which `MultiRaftService` documents

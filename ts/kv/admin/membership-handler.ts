@@ -29,8 +29,10 @@ type Removal = Extract<MembershipChange, { type: 'remove' | 'replace' }>;
  */
 type RemovalStep = 'checking' | 'draining';
 
-/** How often to check whether all shards have moved off a node that is being removed. */
-const DRAIN_POLL_MS = 100;
+interface RunningRemoval {
+  readonly request: Removal;
+  readonly pending: PendingRequest;
+}
 
 interface MembershipHandlerDeps {
   readonly cluster: ClusterView;
@@ -49,6 +51,7 @@ export class MembershipHandler {
   readonly #deps: MembershipHandlerDeps;
   readonly #placement: PlacementHandler;
   readonly #bootstrapId: string;
+  readonly #removals = new Map<RunningRemoval, RemovalStep>();
 
   /**
    * @param bootstrapId - Identifies the initial cluster (like etcd's initial cluster token), and shows whether it runs
@@ -130,23 +133,27 @@ export class MembershipHandler {
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
     metaReplica.changes.dryRun(request, isWanted, (outcome) => {
       if (EraftError.is(outcome)) pending.reject(outcome);
-      else this.#deps.clock.endOfTurn(() => this.#pollRemoval('checking', request, pending));
+      else this.#removals.set({ request, pending }, 'checking');
     });
     metaReplica.schedule();
   }
 
-  /** Only the leader moves shards, so a former leader rejects the request, which is then retried on the next one. */
-  #pollRemoval(step: RemovalStep, request: Removal, pending: PendingRequest): void {
-    if (pending.releaseIfAbandoned()) return;
-    if (this.#deps.cluster.metaReplica.role !== 'leader') {
-      pending.rejectNotLeader();
-      return;
+  /** Advances the removals. They wait for the placement controller, which also runs on ticks. */
+  tick(): void {
+    for (const [removal, step] of this.#removals) {
+      const next = this.#advanceRemoval(step, removal);
+      if (next === 'done') this.#removals.delete(removal);
+      else this.#removals.set(removal, next);
     }
-    const next = this.#advanceRemoval(step, request, pending);
-    if (next !== 'done') this.#deps.clock.after(DRAIN_POLL_MS, () => this.#pollRemoval(next, request, pending));
   }
 
-  #advanceRemoval(step: RemovalStep, request: Removal, pending: PendingRequest): RemovalStep | 'done' {
+  #advanceRemoval(step: RemovalStep, { request, pending }: RunningRemoval): RemovalStep | 'done' {
+    if (pending.releaseIfAbandoned()) return 'done';
+    // Only the leader moves shards, so a former leader rejects the request, which is then retried on the next one.
+    if (this.#deps.cluster.metaReplica.role !== 'leader') {
+      pending.rejectNotLeader();
+      return 'done';
+    }
     const node = request.id;
     if (step === 'checking') {
       try {

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDiverged } from '../../proto/group-conf.js';
@@ -47,6 +47,7 @@ const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
 
 interface UserHandlerDeps {
   readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
   readonly wallClocks: WallClocks;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
@@ -78,13 +79,13 @@ export class UserHandler {
 
   constructor(deps: UserHandlerDeps, options: UserOptions) {
     const { auth, rootToken, policy, maxAgeMs } = options;
-    const { cluster, stateMachine, clock, logger, userStore } = deps;
+    const { cluster, turns, stateMachine, clock, logger, userStore } = deps;
     const unixMs = (): number => deps.wallClocks.now().earliest;
     const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
     this.access = new AccessControl(accounts?.policy ?? policy ?? ALLOW_ALL_POLICY, new AuditLog(logger, clock));
     this.#deps = deps;
     this.#refresher =
-      accounts && new UserRefresher({ cluster, stateMachine, clock, logger, userStore }, accounts, this.access);
+      accounts && new UserRefresher({ cluster, turns, stateMachine, clock, logger, userStore }, accounts, this.access);
     this.#accounts = accounts;
   }
 

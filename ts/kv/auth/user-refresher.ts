@@ -1,6 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
-import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { AccessControl } from './access-control.js';
@@ -10,14 +10,13 @@ import { NO_USERS, type UserTable } from './user-table.js';
 
 const LOCAL_POLL_MS = 200;
 const LEADER_POLL_MS = 2_000;
-/** How often the local store is checked while a table waits for the disk. */
-const DURABLE_POLL_MS = 5;
 /** How long a new table waits for the disk before it is loaded anyway. */
 export const LOAD_DELAY_MS_MAX = 1_000;
 const ignore = (): void => undefined;
 
 interface UserRefresherDeps {
   readonly cluster: ClusterView;
+  readonly turns: TurnRequests;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -91,12 +90,12 @@ export class UserRefresher {
   }
 
   async #waitUntilFlushed(revision: number, shouldGiveUp: () => boolean): Promise<boolean> {
-    const { clock, cluster } = this.#deps;
+    const { turns, cluster } = this.#deps;
     while (this.#stored.revision < revision || !this.#isStoredFlushed) {
       // The store of a diverged replica is not read, so waiting would not help.
-      if (shouldGiveUp() || cluster.metaReplica.isDiverged) return false;
+      if (shouldGiveUp() || cluster.isStopped || cluster.metaReplica.isDiverged) return false;
       if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
-      await new Promise<void>((resolve) => clock.after(DURABLE_POLL_MS, resolve));
+      await new Promise<void>((resolve) => turns.afterNextTurn(resolve));
     }
     return true;
   }

@@ -186,10 +186,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly watchers: number;
   /** The request frames that wait for a leader to be known. */
   readonly framesWaitingForLeader: number;
-  /** The forwarded frames of clients that await a response. */
+  /** The forwarded frames that await a response. */
   readonly forwardsPending: number;
-  /** The same for the node's own frames, such as transaction steps, which have a separate limit. */
-  readonly internalForwardsPending: number;
   /** The latency from proposal to response. */
   readonly commitSeconds: HistogramSnapshot;
   /** The number of commands per log entry, summed over the entry's batches. */
@@ -205,11 +203,5 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
 /** The gauges that count the service's pending requests. */
 export type Gauges = Pick<
   MetricsSnapshot,
-  | 'proposalsInFlight'
-  | 'txnStepsInFlight'
-  | 'readsWaiting'
-  | 'watchers'
-  | 'framesWaitingForLeader'
-  | 'forwardsPending'
-  | 'internalForwardsPending'
+  'proposalsInFlight' | 'txnStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
 >;
