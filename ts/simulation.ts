@@ -1,5 +1,5 @@
 // The entry point `eraft/simulation`: tests your own state machine in a simulated cluster with injected faults. Runs
-// use virtual time and are reproducible from a seed. See docs/engine.md.
+// use virtual time and are reproducible from a seed. See docs/tutorials/state-machine.md.
 export { type SimulationCheck, SimulationFailure } from './simulation/failure.js';
 export {
   FAULTS,

@@ -81,7 +81,7 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
   process.stdout.write(
     `\neraft ${versions.eraft} (HTTP backend: ${options.server}) vs etcd ${versions.etcd}; load on etcd from ${loadGenerator}\n` +
       `${renderMachine(report.machine)}${renderIdle(idle)}\n${renderRows(measured, options.server)}` +
-      `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ratios are eraft / etcd. See docs/benchmarks.md for how to read them\n`,
+      `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ratios are eraft / etcd. See docs/explanation/benchmarks.md for how to read them\n`,
   );
   const { rounds, seconds, server } = options;
   writeJson(options.json, {

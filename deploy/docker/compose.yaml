@@ -1,4 +1,4 @@
-# Three nodes with TLS and access control. Requires an eraft-certs directory next to this file. See docs/deployment.md.
+# Three nodes with TLS and access control. Requires an eraft-certs directory next to this file. See docs/how-to/deploy/production-checklist.md.
 name: eraft
 
 x-node: &node

@@ -1,7 +1,7 @@
 // Checks facts that are written in two places, such as in the code and in the documentation: error codes, the CLI's
 // advice for each error, and limits.
 //
-// The columns of docs/errors.md are, from index 0: code, wire number (the error's number in the binary protocol),
+// The columns of docs/reference/errors.md are, from index 0: code, wire number (the error's number in the binary protocol),
 // retryable, outcome (whether a failed write may have been applied), meaning and remedy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -26,8 +26,8 @@ function tableRows(path: string): string[][] {
     );
 }
 
-test('docs/errors.md lists every error code with its wire number, retryability and outcome', () => {
-  const documented = tableRows('docs/errors.md').map(([code, wire, retryable, outcome]) => [
+test('docs/reference/errors.md lists every error code with its wire number, retryability and outcome', () => {
+  const documented = tableRows('docs/reference/errors.md').map(([code, wire, retryable, outcome]) => [
     code,
     wire,
     retryable,
@@ -42,14 +42,14 @@ test('docs/errors.md lists every error code with its wire number, retryability a
   assert.deepEqual(documented, defined);
 });
 
-test('docs/errors.md gives a meaning and a remedy for every error', () => {
+test('docs/reference/errors.md gives a meaning and a remedy for every error', () => {
   // The minimum lengths are arbitrary. They only catch empty cells and placeholders.
-  for (const row of tableRows('docs/errors.md'))
+  for (const row of tableRows('docs/reference/errors.md'))
     assert.ok((row[4] ?? '').length > 10 && (row[5] ?? '').length > 5, row[0]);
 });
 
-test('the advice that the CLI prints matches docs/errors.md', () => {
-  const documented = tableRows('docs/errors.md').map((row) => [
+test('the advice that the CLI prints matches docs/reference/errors.md', () => {
+  const documented = tableRows('docs/reference/errors.md').map((row) => [
     row[0],
     (row[5] ?? '').replace(/\.$/, '').toLowerCase(),
   ]);

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Import, importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
 
-/** Maps each layer to the other layers that it may import. docs/design.md describes the layers. */
+/** Maps each layer to the other layers that it may import. docs/internals/code-map.md describes the layers. */
 const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   base: [],

@@ -201,8 +201,8 @@ test('every default is unchanged after it is formatted and parsed again', () => 
   }
 });
 
-test('docs/configuration.md lists every option with its default and description', () => {
-  const lines = readFileSync(new URL('../../../docs/configuration.md', import.meta.url), 'utf8').split('\n');
+test('docs/reference/configuration.md lists every option with its default and description', () => {
+  const lines = readFileSync(new URL('../../../docs/reference/configuration.md', import.meta.url), 'utf8').split('\n');
   const documented = lines.filter((line) => /^\| `[a-z]\w*` \|/.test(line));
   const expected = OPTIONS.map(
     ({ name, type, default: value, description }) =>

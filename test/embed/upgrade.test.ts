@@ -1,4 +1,4 @@
-// Tests upgrading embedded stores to the next version of eraft, following docs/upgrades.md.
+// Tests upgrading embedded stores to the next version of eraft, following docs/how-to/operate/upgrade.md.
 //
 // The feature level is the version of replicated behaviour that all nodes understand. After it has risen, an older
 // version can no longer open the data.

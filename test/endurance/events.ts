@@ -118,7 +118,7 @@ export const FATAL_EVENTS = {
 };
 
 /**
- * Performs a rolling upgrade, as described in docs/upgrades.md, and waits until the cluster has raised its feature
+ * Performs a rolling upgrade, as described in docs/how-to/operate/upgrade.md, and waits until the cluster has raised its feature
  * level (the version of the replicated behaviour that all nodes support).
  */
 export async function upgrade(context: EventContext): Promise<void> {

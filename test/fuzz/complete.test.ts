@@ -122,9 +122,9 @@ test('decoder names are unique, and every corpus line names an existing decoder'
   for (const [name] of CORPUS_ENTRIES) assert.ok(names.includes(name), name);
 });
 
-test('docs/fuzzing.md lists exactly the existing targets', () => {
+test('docs/internals/testing.md lists exactly the existing targets', () => {
   assert.deepEqual(
-    capturesIn(readText('docs/fuzzing.md'), /^\| `([\w-]+)` \|/gm).sort(),
+    capturesIn(readText('docs/internals/testing.md'), /^\| `([\w-]+)` \|/gm).sort(),
     [...Object.keys(TARGETS), ...RUST_TARGETS].sort(),
   );
 });

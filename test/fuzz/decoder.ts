@@ -1,5 +1,5 @@
 // Fuzz tests: for any input, a decoder must either return a value or reject the input with its documented error. See
-// docs/fuzzing.md for an overview.
+// docs/internals/testing.md for an overview.
 //
 // This file defines a decoder under test and the invariants that every decoder must satisfy. fuzzer.ts generates the
 // inputs, and targets/ lists the decoders.

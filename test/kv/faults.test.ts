@@ -275,7 +275,7 @@ test('when writes arrive faster than the disk accepts them, the node applies bac
 });
 
 // Votes and append acknowledgements are sent and counted only once they are durable (rules 1 and 2 in
-// docs/design-safety.md).
+// docs/internals/safety-rules.md).
 for (const healthyRole of ['the leader', 'a follower'] as const) {
   test(`when only ${healthyRole} has a working disk, no write is acknowledged and no new leader is elected`, async () => {
     await using sim = await Simulation.start({ seed: 93 });

@@ -1,4 +1,4 @@
-// The transition tables of the cross-shard transaction protocol (docs/design-shards.md).
+// The transition tables of the cross-shard transaction protocol (docs/internals/transaction-protocol.md).
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MiB } from '../../ts/base/limits.js';

@@ -1,4 +1,4 @@
-// Checks that the numbers in docs/protocol.md match the code.
+// Checks that the numbers in docs/internals/protocol.md match the code.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -8,12 +8,12 @@ import { INFLIGHT_BYTES_MAX } from '../../ts/client/pipeline.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { FRAME } from '../../ts/proto/frame.js';
 
-const PROTOCOL_DOC = readFileSync('docs/protocol.md', 'utf8');
+const PROTOCOL_DOC = readFileSync('docs/internals/protocol.md', 'utf8');
 
 /** Returns the cells of the table row whose first cell is `first`. */
 function tableRow(first: string): string[] {
   const line = PROTOCOL_DOC.split('\n').find((text) => text.startsWith(`| ${first} |`));
-  assert.ok(line, `no row '${first}' in docs/protocol.md`);
+  assert.ok(line, `no row '${first}' in docs/internals/protocol.md`);
   return line
     .split('|')
     .slice(1, -1)
@@ -24,7 +24,7 @@ function formatCount(n: number): string {
   return n.toLocaleString('en-US');
 }
 
-test('docs/protocol.md lists every frame kind with its number', () => {
+test('docs/internals/protocol.md lists every frame kind with its number', () => {
   // Finds the table cells `| <number> | <frame name> `, with the names as the document spells them.
   const matches = [
     ...PROTOCOL_DOC.matchAll(
@@ -35,7 +35,7 @@ test('docs/protocol.md lists every frame kind with its number', () => {
   assert.deepEqual(new Set(kinds), new Set(Object.values(FRAME)));
 });
 
-test('docs/protocol.md lists the command kinds with their numbers', () => {
+test('docs/internals/protocol.md lists the command kinds with their numbers', () => {
   for (const name of ['put', 'append', 'delete', 'increment', 'deleteRange', 'transact', 'register'] as const) {
     assert.ok(PROTOCOL_DOC.includes(`\n| ${COMMAND[name]} | ${name} |`), name);
   }
@@ -43,7 +43,7 @@ test('docs/protocol.md lists the command kinds with their numbers', () => {
   assert.match(PROTOCOL_DOC, new RegExp(`\\| ${COMMAND.revisionIs} … ${COMMAND.absent} \\| condition`));
 });
 
-test('the limits in docs/protocol.md equal the limits in the code', () => {
+test('the limits in docs/internals/protocol.md equal the limits in the code', () => {
   // Maps the first cell of each row in the table of limits to its expected second cell.
   const limits: Record<string, string> = {
     'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB`,

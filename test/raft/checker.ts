@@ -4,7 +4,7 @@ import type { ReplicaEvent, TestCluster, TestEntry, TestReplica, WireMessage } f
 
 /**
  * Observes a test cluster and throws as soon as a safety property is violated: one from figure 3 of the Raft paper, or
- * one of the numbered safety rules in docs/design-safety.md.
+ * one of the numbered safety rules in docs/internals/safety-rules.md.
  *
  * The simulated disks are the source of truth. A replica's state and messages are compared with the disk contents that
  * would survive a crash at that moment. A *record* is a log entry together with its payload, `text`. `replica.records`

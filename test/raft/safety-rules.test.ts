@@ -1,4 +1,4 @@
-// Tests of the numbered safety rules (docs/design-safety.md) that the Raft core enforces: 1 to 5, and 8.
+// Tests of the numbered safety rules (docs/internals/safety-rules.md) that the Raft core enforces: 1 to 5, and 8.
 //
 // Disk writes are asynchronous: a *durability notification* reports to the core that one has completed. With slow
 // disks, `cluster.completeWrites(id, count)` completes a replica's oldest `count` writes (default: all) and sends their

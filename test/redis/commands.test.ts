@@ -68,7 +68,10 @@ redisTest(
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
     for (const [name, { arity, replicated }] of Object.entries(COMMANDS)) {
-      assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
+      assert.match(
+        readText('docs/how-to/develop/redis-clients.md'),
+        new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`),
+      );
       // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
       // Redis, the arity includes the name, and a negative arity is a minimum.
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);

@@ -109,7 +109,7 @@ test('when the leader is killed, each INCR applies once, and messages reach anot
 test('node-redis leaves a leader that hangs, and needs time limits only if that is also its first sentinel', async (t) => {
   const { cluster, leader, redisAddresses, target } = await startCluster(t, /* useSentinel */ true);
   const leaderFirst = [...redisAddresses.splice(leader - 1, 1), ...redisAddresses];
-  // These options are those of docs/redis.md.
+  // These options are those of docs/how-to/develop/redis-clients.md.
   const sentinelClientOptions = { pingInterval: 1_000, socket: { socketTimeout: 2_000 } };
   const clients = [
     createSentinel({ name: 'm', sentinelRootNodes: leaderFirst, sentinelClientOptions }),

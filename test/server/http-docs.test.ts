@@ -1,4 +1,4 @@
-// Checks that the status codes and limits in docs/http.md match the code.
+// Checks that the status codes and limits in docs/reference/http.md match the code.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
@@ -6,9 +6,9 @@ import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { errorResponse } from '../../ts/server/http/problem.js';
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 
-const httpDocs = readFileSync('docs/http.md', 'utf8');
+const httpDocs = readFileSync('docs/reference/http.md', 'utf8');
 
-test('every error code maps to the HTTP status that docs/http.md lists for it', () => {
+test('every error code maps to the HTTP status that docs/reference/http.md lists for it', () => {
   const documented = new Map<string, number>();
   for (const [, status, codes] of httpDocs.matchAll(/^\| (\d{3}) \| (.*) \|$/gm)) {
     for (const [, code] of (codes ?? '').matchAll(/`(ERAFT_[A-Z_]+)`/g)) {
@@ -34,7 +34,7 @@ test('an error body has code, outcome and retryable; an unknown outcome is retry
   assert.deepEqual([unexpectedError.code, unexpectedError.outcome], ['ERAFT_FAILED', 'unknown']);
 });
 
-test("docs/http.md states the server's default limits", () => {
+test("docs/reference/http.md states the server's default limits", () => {
   const formatNumber = (value: number): string => value.toLocaleString('en-US');
   assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
   assert.ok(httpDocs.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));

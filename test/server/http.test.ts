@@ -1,4 +1,4 @@
-// Tests the HTTP API of docs/http.md against a real node, on both HTTP backends (uWebSockets.js, and node:http with
+// Tests the HTTP API of docs/reference/http.md against a real node, on both HTTP backends (uWebSockets.js, and node:http with
 // ws).
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';

@@ -1,4 +1,4 @@
-// An independent parser for backup files, written from docs/snapshot-format.md, which lists all offsets.
+// An independent parser for backup files, written from docs/internals/snapshot-format.md, which lists all offsets.
 //
 // A backup is a sequence of Raft snapshot files, one per shard. A snapshot file has a header with its key range, chunks
 // of rows (RocksDB key-value pairs), and a trailer.

@@ -58,7 +58,7 @@ const EMPTY_HARD_STATE: HardState = { term: 0, vote: 0, commit: 0 };
 
 /**
  * Parses the headers of the records (encoded log entries) in `records[start..end)`. The offsets are those of
- * docs/log-format.md, "Records". Payloads are padded to a multiple of 8 bytes.
+ * docs/internals/log-format.md, "Records". Payloads are padded to a multiple of 8 bytes.
  */
 export function readEntryHeaders(records: Uint8Array, start: number, end: number): EntryHeader[] {
   const view = new DataView(records.buffer, records.byteOffset, records.byteLength);

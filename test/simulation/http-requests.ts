@@ -1,4 +1,4 @@
-// Translates between workload operations and the HTTP API (docs/http.md).
+// Translates between workload operations and the HTTP API (docs/reference/http.md).
 import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
 import { readBackupEntries } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';

@@ -1,4 +1,4 @@
-// A client of /v1/watch, which streams changes as server-sent events (docs/http.md).
+// A client of /v1/watch, which streams changes as server-sent events (docs/reference/http.md).
 import { EraftError } from '../../ts/base/errors.js';
 import type { ChangeBatch } from '../../ts/client/key-value.js';
 import type { ClientNetwork, ClientProcess } from './client-network.js';

@@ -11,7 +11,7 @@
 // rejected, run-seed.ts therefore checks the original history.
 //
 // A record is an encoded log entry. It holds client batches, each a list of commands. Each command receives the next
-// number of a counter, its revision. The byte offsets used here are those of docs/log-format.md.
+// number of a counter, its revision. The byte offsets used here are those of docs/internals/log-format.md.
 import {
   COMMAND,
   type DecodedCommand,

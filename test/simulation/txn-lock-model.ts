@@ -1,4 +1,4 @@
-// An independent model of a group's transaction locks, computed from its log. See docs/log-format.md.
+// An independent model of a group's transaction locks, computed from its log. See docs/internals/log-format.md.
 //
 // A cross-shard transaction is a two-phase commit. One shard, the coordinator, executes it, and the others are
 // participants. It logs four commands, each of which uses its general-purpose `number` field differently:

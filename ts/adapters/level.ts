@@ -51,7 +51,7 @@ const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
 /**
  * An abstract-level database that is backed by a `Store` or `Client`. Reads are linearizable, writes are durable, and a
- * batch is one transaction of at most 2 MiB. An iterator reads a snapshot. See docs/adapters.md.
+ * batch is one transaction of at most 2 MiB. An iterator reads a snapshot. See docs/how-to/develop/adapters.md.
  *
  * @example
  * import { EraftLevel } from 'eraft/level';

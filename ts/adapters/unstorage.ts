@@ -24,7 +24,7 @@ export interface EraftDriverOptions {
 
 /**
  * Creates an unstorage driver that is backed by a `Store` or `Client`. TTLs are enforced by the store, and `watch`
- * reports the changes of all clients. See docs/adapters.md.
+ * reports the changes of all clients. See docs/how-to/develop/adapters.md.
  *
  * @throws `TypeError` if `options.store` is missing or invalid.
  * @example

@@ -1,4 +1,4 @@
-// All error codes that eraft reports to users. A test checks docs/errors.md against this table.
+// All error codes that eraft reports to users. A test checks docs/reference/errors.md against this table.
 
 /**
  * The write outcome that an error code implies. With `varies`, each error carries its own outcome. With `none`, the
@@ -15,7 +15,7 @@ interface ErrorSpec {
 }
 
 /**
- * The properties of every error code. See docs/errors.md for causes and remedies.
+ * The properties of every error code. See docs/reference/errors.md for causes and remedies.
  *
  * - `wire`: the code's number in the wire protocol.
  * - `retryable`: whether it is safe to repeat the call.

@@ -1,4 +1,4 @@
-// Publishes trace events through node:diagnostics_channel. docs/monitoring.md specifies them, and
+// Publishes trace events through node:diagnostics_channel. docs/how-to/deploy/monitor.md specifies them, and
 // ts/adapters/opentelemetry.ts subscribes to them.
 //
 // A call is traced before it is batched with other calls, because only then is the caller's async context still active.

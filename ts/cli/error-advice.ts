@@ -1,4 +1,4 @@
-// The next step that the CLI suggests for each error code. docs/errors.md must contain the same text; a test compares
+// The next step that the CLI suggests for each error code. docs/reference/errors.md must contain the same text; a test compares
 // them.
 import type { ErrorCode } from '../base/errors.js';
 

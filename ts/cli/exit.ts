@@ -2,7 +2,7 @@
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { ADVICE } from './error-advice.js';
 
-/** The exit codes, which are documented in docs/errors.md. */
+/** The exit codes, which are documented in docs/reference/errors.md. */
 export const EXIT = { ok: 0, failure: 1, usage: 2, environment: 3, notFound: 4, outcomeUnknown: 5 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 

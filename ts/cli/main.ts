@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 // The entry point of the `eraft` command. The CLI reads argv, `ERAFT_*` variables and a configuration file, runs one
-// command, prints text or JSON, and converts errors to exit codes (docs/errors.md).
+// command, prints text or JSON, and converts errors to exit codes (docs/reference/errors.md).
 //
 // This module implements no store behaviour: each command calls `Client`, or `KvNode` and `Server`. It may import any
 // other module. The native addon is loaded lazily, only by the commands that need it.

@@ -1,4 +1,4 @@
-// Requests to the HTTP API (docs/http.md) of the node that served the console. Paths are relative, so the console also
+// Requests to the HTTP API (docs/reference/http.md) of the node that served the console. Paths are relative, so the console also
 // works behind a proxy that adds a path prefix.
 
 /**

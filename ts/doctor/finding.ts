@@ -9,7 +9,7 @@ import type { Vitals } from '../proto/vitals.js';
 export type Severity = 'critical' | 'warning' | 'note';
 
 export interface Finding {
-  /** A stable identifier for scripts. All codes are listed in docs/doctor.md. */
+  /** A stable identifier for scripts. All codes are listed in docs/reference/doctor.md. */
   readonly code: string;
   readonly severity: Severity;
   readonly summary: string;

@@ -47,11 +47,11 @@ export interface NodeOptions {
   readonly listen?: string | undefined;
   /**
    * Certificates that encrypt and authenticate the connections between nodes. `Store.serve`, which accepts network
-   * clients, also uses them by default. See docs/encryption.md.
+   * clients, also uses them by default. See docs/how-to/deploy/certificates.md.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Allows listening on a non-loopback address without the protection of TLS and access control; see docs/security.md.
+   * Allows listening on a non-loopback address without the protection of TLS and access control; see docs/how-to/deploy/users.md.
    * `Store.serve` inherits this setting unless it is given its own. Default: false.
    */
   readonly insecure?: boolean | undefined;
@@ -71,7 +71,7 @@ export interface NodeOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * Enables access control: clients of `serve` must authenticate, and joining the cluster requires an administrator's
-   * token. See docs/security.md. Default: false.
+   * token. See docs/how-to/deploy/users.md. Default: false.
    */
   readonly auth?: boolean | undefined;
   /** With `auth`, a token that grants all rights on this node. Use at least 32 random characters. */
@@ -88,9 +88,9 @@ export interface NodeOptions {
    * Default: no logging.
    */
   readonly logger?: Logger | undefined;
-  /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/configuration.md. */
+  /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/reference/configuration.md. */
   readonly storage?: Partial<StorageTuning> | undefined;
-  /** Limits on the node's log and queues. See docs/configuration.md. */
+  /** Limits on the node's log and queues. See docs/reference/configuration.md. */
   readonly limits?: Partial<NodeLimits> | undefined;
   /**
    * The minimum time in milliseconds without contact with a leader before an election starts. It must be at least five

@@ -30,7 +30,7 @@ export interface StoreOptions extends NodeOptions {
   /**
    * Allows several processes or threads on one machine to open the same data directory. They must run as the same user
    * and pass the same options. One of them, the owner, runs the node and serves the others. When it exits, another one
-   * takes over. It cannot be combined with `join`. See docs/embedding.md. Default: false.
+   * takes over. It cannot be combined with `join`. See docs/how-to/develop/embed.md. Default: false.
    */
   readonly shared?: boolean | undefined;
 }
@@ -162,7 +162,7 @@ export class Store extends KeyValueClient {
 
   /**
    * Unsafe recovery: turns the data directory of one stopped node into a new single-node cluster. Use it only after a
-   * majority of the voters was lost permanently, and read docs/operations.md first.
+   * majority of the voters was lost permanently, and read docs/how-to/operate/troubleshoot.md first.
    *
    * The new cluster contains everything in the directory, including writes that were never acknowledged. Acknowledged
    * writes that had not reached this node are lost. Afterwards, open the directory as before and let other nodes join

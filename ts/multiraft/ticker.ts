@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-// SAFETY: a process pause is not evidence of a peer's failure (safety rule 8 in docs/design-safety.md).
+// SAFETY: a process pause is not evidence of a peer's failure (safety rule 8 in docs/internals/safety-rules.md).
 // Claim:   messages that arrived during a pause are processed before any timeout can act on a peer's silence.
 // Why:     each timer callback causes one tick, however many were missed. After a pause, the tick is deferred by two
 //          event-loop iterations, in which the sockets are polled and their messages are processed. The tick is also

@@ -1,4 +1,4 @@
-// Codecs for membership requests and their replies. They are infrequent, so they are encoded as JSON. docs/protocol.md
+// Codecs for membership requests and their replies. They are infrequent, so they are encoded as JSON. docs/internals/protocol.md
 // describes each field.
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';

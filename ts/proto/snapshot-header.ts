@@ -1,4 +1,4 @@
-/** The offset of the header byte whose highest bit is the system flag. See docs/snapshot-format.md. */
+/** The offset of the header byte whose highest bit is the system flag. See docs/internals/snapshot-format.md. */
 const SYSTEM_FLAG_OFFSET = 127;
 
 /** Returns whether the snapshot file with this header holds system keys (cluster metadata) instead of client keys. */

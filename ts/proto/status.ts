@@ -1,4 +1,4 @@
-// The types of the cluster status, which is the JSON of a StatusReply. docs/protocol.md describes each field.
+// The types of the cluster status, which is the JSON of a StatusReply. docs/internals/protocol.md describes each field.
 //
 // The meta group is the Raft group that stores cluster metadata, and whose members are the cluster's nodes. A directory
 // id is the random id that a node's data directory receives when it is created.
@@ -165,7 +165,7 @@ export interface Mismatch {
   readonly isDisputed: boolean;
 }
 
-/** The results of the consistency checks, which compare the replicas of each shard. See docs/consistency-check.md. */
+/** The results of the consistency checks, which compare the replicas of each shard. See docs/how-to/operate/consistency-check.md. */
 export interface ConsistencyStatus {
   /**
    * The last complete check: all replicas of all shards have been compared since this time, in milliseconds since the
@@ -194,7 +194,7 @@ export interface ClusterStatus {
   readonly leader: number | null;
   /** The id of the node that collected this status. */
   readonly answeredBy?: number;
-  /** The active feature level, as the responding node knows it. See docs/upgrades.md. */
+  /** The active feature level, as the responding node knows it. See docs/how-to/operate/upgrade.md. */
   readonly featureLevel?: number;
   /** The status of every node, including unreachable ones. */
   readonly nodes: readonly NodeStatus[];

@@ -11,7 +11,7 @@ import { i32At, u16At, u32At } from './integers.js';
 const TWO_POW_32 = 0x1_0000_0000;
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** Returns the error for a frame that violates docs/protocol.md. */
+/** Returns the error for a frame that violates docs/internals/protocol.md. */
 export function malformed(reason: string): EraftError {
   return new EraftError('ERAFT_BAD_REQUEST', `malformed frame: ${reason}`);
 }

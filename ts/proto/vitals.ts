@@ -1,4 +1,4 @@
-// The health measurements in the `vitals` field of a node's status. docs/doctor.md describes each field.
+// The health measurements in the `vitals` field of a node's status. docs/reference/doctor.md describes each field.
 
 /** A follower that lacks committed entries, as its leader sees it. */
 export interface FollowerLag {

@@ -7,7 +7,7 @@
 //          lost. Repeated pauses extend the window to at most twice its length. If such an extended window ends without
 //          responses, the followers were really silent, because the leader read its sockets before every tick.
 // Assumes: each timer callback causes one tick, and missed ticks are not replayed (safety rule 8 in
-//          docs/design-safety.md).
+//          docs/internals/safety-rules.md).
 // Tested:  transcripts/paused-process.txt, often-paused-leader.txt; safety-rules.test.ts (rule 8).
 /** Times the check-quorum window, within which a leader must receive responses from a quorum. */
 export class CheckQuorumTimer {

@@ -197,7 +197,7 @@ export class FollowerState {
   }
 
   // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log
-  // (safety rule 2 in docs/design-safety.md).
+  // (safety rule 2 in docs/internals/safety-rules.md).
   // Claim:   every entry that the leader counts for this replica is on this replica's disk and equals the leader's
   //          entry.
   // Why:     both conditions are needed. A suffix from an old term can be durable but wrong, and a matching entry may

@@ -6,7 +6,7 @@ import type { PersistMarker } from './ready.js';
 /**
  * Tracks a replica's current term and vote, and whether they are durable.
  *
- * SAFETY: a replica acts in a term only after that term is durable (safety rule 1 in docs/design-safety.md).
+ * SAFETY: a replica acts in a term only after that term is durable (safety rule 1 in docs/internals/safety-rules.md).
  * Claim:   a term has at most one leader, even across crashes (Raft paper, §5.2).
  * Why:     suppose that a candidate is elected, crashes before its term and vote are durable, and restarts in the
  *          previous term. It could then vote for another candidate in the same term, or win that term again with a

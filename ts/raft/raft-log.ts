@@ -104,7 +104,7 @@ export class RaftLog {
   }
 
   // SAFETY: a committed entry is applied only once it is also durable locally
-  // (safety rule 4 in docs/design-safety.md).
+  // (safety rule 4 in docs/internals/safety-rules.md).
   // Claim:   after a crash, the store has not applied any entry that is missing from the local log.
   // Why:     the commit index can be ahead of the local disk, because other replicas can form the quorum. If the store
   //          flushed such an entry and the node crashed, the store would be ahead of the log, and recovery could not
@@ -214,7 +214,7 @@ export class RaftLog {
   }
 
   // SAFETY: a durability notification from an older epoch is ignored, which prevents the ABA problem
-  // (safety rule 3 in docs/design-safety.md).
+  // (safety rule 3 in docs/internals/safety-rules.md).
   // Claim:   the durable index never covers an entry that may still be lost or replaced on disk.
   // Why:     a notification states that the log of `epoch` is durable up to `index`. Within that epoch entries are only
   //          appended, so the statement remains true. In a later epoch, the entry at `index` may have been rewritten

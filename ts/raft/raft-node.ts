@@ -29,7 +29,7 @@ import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from
  *
  * This class changes roles and dispatches messages. `FollowerState`, `CandidateState` and `LeaderState` do the work of
  * each role; the first two exist in every role. A replica id of zero means "none". The numbered safety rules are in
- * docs/design-safety.md.
+ * docs/internals/safety-rules.md.
  */
 export class RaftNode {
   readonly id: ReplicaId;

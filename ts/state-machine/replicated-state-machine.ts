@@ -59,7 +59,7 @@ const openedMachines = new WeakSet<StateMachine>();
 /**
  * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
  * order. The state lives in memory, and is rebuilt after a restart from a snapshot and the commands after it. See
- * docs/engine.md for a guide.
+ * docs/tutorials/state-machine.md for a guide.
  *
  * @typeParam Result - The result of one command.
  * @typeParam Query - The argument of `query`.

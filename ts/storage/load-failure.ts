@@ -20,7 +20,7 @@ function diagnose(error: unknown, platform: string): [reason: string, advice: st
   if (attempts.some((message) => message.includes("'eraft/native'")))
     return [
       'eraft was bundled, and a bundle cannot contain native code',
-      'leave eraft out of the bundle, and install it where the bundle runs: see "Bundlers and test runners" in docs/embedding.md',
+      'leave eraft out of the bundle, and install it where the bundle runs: see "Bundlers and test runners" in docs/how-to/develop/embed.md',
     ];
   if (!PLATFORMS.includes(platform))
     return ['eraft does not support this platform', `use one of ${PLATFORMS.join(', ')}; eraft/client runs anywhere`];

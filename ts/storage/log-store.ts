@@ -95,7 +95,7 @@ export interface LogStore {
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void;
   /**
    * Allows the entries up to `index` to be discarded. Entries whose effects the state machine has not yet flushed to
-   * disk are kept regardless, because a restart must replay them (safety rule 5 in docs/design-safety.md).
+   * disk are kept regardless, because a restart must replay them (safety rule 5 in docs/internals/safety-rules.md).
    */
   compact(group: number, index: number): void;
   /**

@@ -25,7 +25,7 @@ export interface SnapshotAnnouncement {
  *
  * Chunks are numbered from 0, and each has its own checksum. The first is the header, and the last is a trailer that
  * proves completeness. Their concatenation is the snapshot file, which is also a valid backup
- * (docs/snapshot-format.md).
+ * (docs/internals/snapshot-format.md).
  */
 export interface SnapshotStore {
   /**

@@ -1,4 +1,4 @@
-//! Fuzzers for every decoder in `eraft-core` and `eraft-redis`; see docs/fuzzing.md.
+//! Fuzzers for every decoder in `eraft-core` and `eraft-redis`; see docs/internals/testing.md.
 //!
 //! Each product module has its fuzzers in the file of the same name. `bounded` runs them for a
 //! fixed number of inputs in `cargo test`, and `guided` runs them under libFuzzer.

@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * each with entry `index` at `index - 1`.
  *
  * Source: Ongaro & Ousterhout 2014, figure 2; safety rule 2 (acknowledge only durable, matching entries) in
- *         docs/design-safety.md. For such bugs see openraft commit `ee460f37` and the etcd-io/raft test
+ *         docs/internals/safety-rules.md. For such bugs see openraft commit `ee460f37` and the etcd-io/raft test
  *         async_storage_writes_append_aba_race.
  */
 export class AckIsDurable implements Invariant {

@@ -8,7 +8,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * the index up to which RocksDB has flushed the applied state.
  *
  * Source: openraft's `state_ordering` invariant; safety rule 5 (no compaction past the flushed index) in
- * docs/design-safety.md.
+ * docs/internals/safety-rules.md.
  */
 export class IndexOrder implements Invariant {
   readonly #context: GroupContext;

@@ -9,7 +9,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * and vote are durable.
  *
  * Source: Ongaro & Ousterhout 2014, §5.2 and figure 2; the issue camunda/zeebe#5356; openraft commit `ee460f37`; safety
- * rule 1 (a node sends a term only once it is durable) in docs/design-safety.md.
+ * rule 1 (a node sends a term only once it is durable) in docs/internals/safety-rules.md.
  */
 export class OneVote implements Invariant {
   readonly #context: GroupContext;

@@ -21,7 +21,7 @@ interface BatchState {
  *
  * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one attempt.
  *
- * Source: docs/protocol.md, "Errors".
+ * Source: docs/internals/protocol.md, "Errors".
  */
 export class RejectedNotApplied implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;

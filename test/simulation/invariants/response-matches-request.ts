@@ -5,7 +5,7 @@ import type { GroupContext, Invariant } from '../group-checker.js';
  * A response is sent only once, and only on the connection of its request. Otherwise another client with the same
  * request id pending would accept it as its own.
  *
- * Source: docs/protocol.md.
+ * Source: docs/internals/protocol.md.
  */
 export class ResponseMatchesRequest implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;

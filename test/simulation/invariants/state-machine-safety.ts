@@ -6,7 +6,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * index. The check extends to `applier.target`, the highest index that the replica has allowed itself to apply.
  *
  * Source: Ongaro & Ousterhout 2014, figure 3 and §5.4.3; safety rule 4 (applied <= min(commit, durable)) in
- *         docs/design-safety.md.
+ *         docs/internals/safety-rules.md.
  */
 export class StateMachineSafety implements Invariant {
   readonly #context: GroupContext;

@@ -1,4 +1,4 @@
-// The sequential specification of the store (docs/protocol.md), against which the linearizability search tests each
+// The sequential specification of the store (docs/internals/protocol.md), against which the linearizability search tests each
 // step. It is a state machine over one partition: a set of keys that is checked independently. A task is one operation
 // to be ordered, and a revision is the number that the store assigns to a write.
 //

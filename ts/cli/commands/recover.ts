@@ -105,6 +105,9 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('-y, --yes', 'do not prompt for confirmation')
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
-    .addHelpText('after', '\nBefore you run this, read "The majority is lost permanently" in docs/operations.md.')
+    .addHelpText(
+      'after',
+      '\nBefore you run this, read "The majority is lost permanently" in docs/how-to/operate/troubleshoot.md.',
+    )
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

@@ -58,7 +58,7 @@ export function addServeCommand(program: Command, io: Io, run: (action: CommandA
   }
   command.addHelpText(
     'after',
-    '\nEach option can also be set by an environment variable (--data-dir: ERAFT_DATA_DIR) or in the configuration file (dataDir). See docs/configuration.md.',
+    '\nEach option can also be set by an environment variable (--data-dir: ERAFT_DATA_DIR) or in the configuration file (dataDir). See docs/reference/configuration.md.',
   );
   command.action((flags: ServeFlags) => run(() => serve(flags, io)));
 }

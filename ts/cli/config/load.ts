@@ -101,7 +101,7 @@ function readConfigFile(path: string): Record<string, unknown> {
     throw new UsageError(
       `the configuration file ${path} has the wrong structure`,
       `it must be a table, not ${Array.isArray(content) ? 'a list' : 'a single value'}`,
-      'see docs/configuration.md',
+      'see docs/reference/configuration.md',
     );
   }
   const names = OPTIONS.map((option) => option.name);
@@ -123,7 +123,9 @@ function unknownOptionAdvice(key: string, value: unknown, names: readonly string
     return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
   }
   const suggestion = closestMatch(key, names);
-  return suggestion === undefined ? 'see docs/configuration.md for all options' : `did you mean ${suggestion}?`;
+  return suggestion === undefined
+    ? 'see docs/reference/configuration.md for all options'
+    : `did you mean ${suggestion}?`;
 }
 
 /** The options whose values are tables. */

@@ -1,5 +1,5 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
-// configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
+// configuration file key (`dataDir`) are derived from each name. A test checks docs/reference/configuration.md against this
 // table.
 //
 // Terms in the descriptions:

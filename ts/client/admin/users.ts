@@ -1,4 +1,4 @@
-// The `Users` API: manages users, their rights and their tokens. See docs/security.md.
+// The `Users` API: manages users, their rights and their tokens. See docs/how-to/deploy/users.md.
 
 import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
@@ -36,7 +36,7 @@ export interface IssuedToken extends TokenInfo {
 }
 
 /**
- * Manages users and their tokens. Available as `store.users` and `client.users`. See docs/security.md.
+ * Manages users and their tokens. Available as `store.users` and `client.users`. See docs/how-to/deploy/users.md.
  *
  * Every method except `whoami` requires the `admin` right, and otherwise rejects with `ERAFT_FORBIDDEN`. A change
  * resolves once it has taken effect on every reachable node. If it fails with the outcome `unknown`, it may still be

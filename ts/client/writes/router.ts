@@ -15,7 +15,7 @@
 //          has received a response. Writes that the group rejected as not applied are rerouted before those later
 //          writes. Likewise, a deleteRange that takes several steps holds back later writes (dependency-queue.ts).
 // Assumes: shards split but never merge. A batch that is rejected with ERAFT_WRONG_SHARD was not applied in that group
-//          and never will be (docs/protocol.md, "Shards").
+//          and never will be (docs/internals/protocol.md, "Shards").
 // Tested:  test/client/shards-random.test.ts, against groups that split at random times.
 //
 // SAFETY: writes to one key are applied in call order, even if they use different pipelines.

@@ -170,7 +170,7 @@ export class UserRefresher {
     this.#access.revalidateCallers();
     if (!this.#accounts.hasAdministrator)
       this.#deps.logger.warn(
-        'access control is enabled, but this node has no root token and no admin user: see docs/security.md',
+        'access control is enabled, but this node has no root token and no admin user: see docs/how-to/deploy/users.md',
       );
   }
 }

@@ -43,7 +43,7 @@ export interface RetentionInput {
  *
  * SAFETY: compaction is irreversible.
  * Claim:   a replica can always rebuild its state from its own disk, and every follower can still catch up.
- * Why:     the result never exceeds the store's flushed index (safety rule 5, docs/design-safety.md), and later entries
+ * Why:     the result never exceeds the store's flushed index (safety rule 5, docs/internals/safety-rules.md), and later entries
  *          are replayed from the log. Entries that a member still needs are discarded only on request or if the log
  *          exceeds its limit. That member then receives a snapshot at or after the compacted index. The entries after a
  *          snapshot in transfer are kept until its follower has caught up, as long as the log stays within

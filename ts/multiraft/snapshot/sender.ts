@@ -88,7 +88,7 @@ interface Transfer {
  * Why:     a chunk is sent only if at most `QUEUE_BYTES_MAX` bytes are queued for the peer, fewer than `WINDOW_CHUNKS`
  *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
  *          after writing it, so a slow disk also slows the sender.
- * Assumes: a chunk is at most 256 KiB plus one key-value pair (docs/snapshot-format.md).
+ * Assumes: a chunk is at most 256 KiB plus one key-value pair (docs/internals/snapshot-format.md).
  * Tested:  test/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotSender {

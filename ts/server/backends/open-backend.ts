@@ -35,7 +35,9 @@ export async function openBackend(
     // ERAFT_CONFIG means that uWebSockets.js is missing or unusable, so `auto` falls back to the built-in server.
     if (choice === 'uws' || !(EraftError.is(error) && error.code === 'ERAFT_CONFIG')) throw error;
     if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_MODULE_NOT_FOUND') {
-      logger.info('using the built-in web server; for a faster one, see "The web server" in docs/operations.md');
+      logger.info(
+        'using the built-in web server; for a faster one, see "The web server" in docs/how-to/operate/troubleshoot.md',
+      );
     } else {
       logger.warn('using the built-in web server, because uWebSockets.js failed to load', { error });
     }

@@ -122,7 +122,7 @@ export async function loadUws(): Promise<Uws> {
       'ERAFT_CONFIG',
       `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
         `  why:  ${reason}\n` +
-        `  do:   ${advice} (see "The web server" in docs/operations.md), or use the built-in server: --server ws`,
+        `  do:   ${advice} (see "The web server" in docs/how-to/operate/troubleshoot.md), or use the built-in server: --server ws`,
       { cause },
     );
   }

@@ -1,4 +1,4 @@
-// The HTTP API, for curl and for languages without a client library. It is specified in docs/http.md. `buildRoutes`
+// The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md. `buildRoutes`
 // maps each path to its handler, and `createHandlers` gives each handler its dependencies.
 
 import type { Bytes } from '../../base/bytes.js';
@@ -252,7 +252,7 @@ export class HttpApi {
       404,
       'PATH_NOT_FOUND',
       'not-applied',
-      'no such path; see docs/http.md for the available ones',
+      'no such path; see docs/reference/http.md for the available ones',
     );
   }
 }

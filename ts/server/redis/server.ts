@@ -3,7 +3,7 @@
 // in the state machine, in native/redis/src.
 //
 // It may import ts/client, ts/kv and lower layers. After this file, read connection.ts (ordering and limits) and
-// dispatch.ts (checks and execution). docs/redis.md is the user documentation.
+// dispatch.ts (checks and execution). docs/how-to/develop/redis-clients.md is the user documentation.
 import { once } from 'node:events';
 import type { AddressInfo, Server, ServerOpts, Socket } from 'node:net';
 import type { Clock, Random } from '../../base/clock.js';

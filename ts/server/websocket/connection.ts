@@ -143,7 +143,10 @@ export class ClientConnection implements ConnectionEvents, Requester {
   onFrame(bytes: Uint8Array, isBinary: boolean): void {
     if (!this.alive || this.caller?.isClosed) return;
     if (!isBinary) {
-      this.close(CLOSE_CODE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
+      this.close(
+        CLOSE_CODE.unsupported,
+        'text messages are not supported: send binary frames (see docs/internals/protocol.md)',
+      );
       return;
     }
     let header: FrameHeader;

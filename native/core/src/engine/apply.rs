@@ -93,7 +93,7 @@ impl Runner {
 }
 
 /// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
-/// command's result, which must be equal on all replicas (safety rule 6, docs/design-safety.md).
+/// command's result, which must be equal on all replicas (safety rule 6, docs/internals/safety-rules.md).
 enum ApplyError {
     /// The work would block, or is too expensive for this thread.
     Busy,
@@ -124,7 +124,7 @@ impl Applier {
     /// queued for the apply thread.
     ///
     /// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node. Safety rule 4
-    ///   (docs/design-safety.md) allows only committed, durable entries to be applied.
+    ///   (docs/internals/safety-rules.md) allows only committed, durable entries to be applied.
     pub fn execute(
         &self,
         group_id: u32,

@@ -89,7 +89,7 @@ pub(super) fn files_missing_error(subject: &str, reason: &str) -> EngineError {
         &format!("{subject} is missing; this node has stopped"),
         reason,
         "put the data directory back and start again; otherwise this node has lost its data: see \"A node is down\" in \
-         docs/operations.md",
+         docs/how-to/operate/troubleshoot.md",
         "the last few seconds of writes may be missing from this node's disk",
     ).with_cause(Cause::FilesRemoved)
 }

@@ -8,7 +8,7 @@ use crate::wal::WalError;
 /// Defines `ErrorCode` from one list of variants, wire codes and names.
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident = $wire_code:literal => $name:literal,)*) => {
-        /// The codes of `ts/base/errors.ts` that native code returns; `docs/errors.md` explains
+        /// The codes of `ts/base/errors.ts` that native code returns; `docs/reference/errors.md` explains
         /// each. The discriminants are the wire codes, the numbers that are sent to JavaScript and
         /// to clients. A test checks that they match those in TypeScript.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl EngineError {
     }
 
     /// Builds a four-part message: what failed, why, what the operator should do, and the effect on
-    /// the data. See `docs/errors.md`.
+    /// the data. See `docs/reference/errors.md`.
     pub fn detailed(
         code: ErrorCode,
         summary: &str,

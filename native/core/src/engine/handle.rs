@@ -464,7 +464,7 @@ impl EngineHandle {
 
     /// Allows log compaction up to `index`. Compaction runs in the background, and keeps the
     /// entries whose effects the store has not flushed to disk (safety rule 5,
-    /// docs/design-safety.md).
+    /// docs/internals/safety-rules.md).
     pub fn allow_compaction(&self, group: u32, index: u64) -> Result<(), EngineError> {
         self.with_healthy_core(|core| {
             core.groups

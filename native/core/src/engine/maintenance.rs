@@ -3,7 +3,7 @@
 //! *reserve file*, ballast that is deleted when the disk is nearly full.
 //!
 //! SAFETY: the log is never compacted past the store's flushed index (safety rule 5 in
-//! docs/design-safety.md).
+//! docs/internals/safety-rules.md).
 //! Claim:   after a crash at any time, the log contains every entry after the store's applied
 //!          index.
 //! Why:     `compact_logs` uses the minimum of the index that the Raft layer allows and the flushed

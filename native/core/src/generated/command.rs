@@ -21,7 +21,7 @@ extern crate alloc;
 ///       operations of kinds 1 to 4.
 ///       Sub-commands of redis: 20 uses, 21 unchanged.
 ///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
-///       its own batch. See docs/log-format.md.
+///       its own batch. See docs/internals/log-format.md.
 /// flags: bit 0: return the previous entry (put and delete, outside transactions).
 ///        bit 1: delete from the end of the range (deleteRange with a limit).
 ///        bit 2: reply in RESP3 (redis).

@@ -1,4 +1,4 @@
-//! The format of a snapshot's chunks and trailer; see docs/snapshot-format.md. Any change requires
+//! The format of a snapshot's chunks and trailer; see docs/internals/snapshot-format.md. Any change requires
 //! a new format version.
 //!
 //! ```text

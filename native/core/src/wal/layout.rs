@@ -1,4 +1,4 @@
-//! The binary layout of segments and frames. `docs/log-format.md` documents it, and a test checks
+//! The binary layout of segments and frames. `docs/internals/log-format.md` documents it, and a test checks
 //! that the sizes agree.
 //!
 //! A *segment* is one file of the WAL. It holds *frames*, each written with one fsync. A frame

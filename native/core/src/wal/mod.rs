@@ -23,7 +23,7 @@
 //!                                           └─ rewrite              copies old records forward
 //! read ◄─ group                      record locations, and a cache of recent records
 //! ```
-//! `docs/log-format.md` specifies the format, the possible crash states and how recovery handles
+//! `docs/internals/log-format.md` specifies the format, the possible crash states and how recovery handles
 //! each. Start reading at `writer.rs`.
 
 mod busy_poll;

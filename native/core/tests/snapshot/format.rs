@@ -1,4 +1,4 @@
-//! Snapshot files match docs/snapshot-format.md, and any other bytes are rejected. A file is a
+//! Snapshot files match docs/internals/snapshot-format.md, and any other bytes are rejected. A file is a
 //! sequence of *parts*: a header, chunks of *rows* (RocksDB key-value pairs), and a trailer.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tests that the store's rows match docs/log-format.md byte for byte, and that obsolete rows are
+//! Tests that the store's rows match docs/internals/log-format.md byte for byte, and that obsolete rows are
 //! deleted.
 //!
 //! A *row* is a RocksDB key with its value. A *session* numbers a client's batches of commands, and

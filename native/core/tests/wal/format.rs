@@ -1,4 +1,4 @@
-//! Builds a WAL segment file by hand from the specification, docs/log-format.md. Checks that the
+//! Builds a WAL segment file by hand from the specification, docs/internals/log-format.md. Checks that the
 //! WAL can open it, and that the WAL itself writes exactly the same bytes.
 //!
 //! A segment is a header and a series of *frames*, each of which is one write. The body of a frame
@@ -243,7 +243,7 @@ fn a_segment_of_format_version_1_opens() {
 
 #[test]
 fn the_documented_sizes_match_the_code() {
-    let specification = include_str!("../../../../docs/log-format.md");
+    let specification = include_str!("../../../../docs/internals/log-format.md");
     // Literal fragments of the document's tables, diagrams and sentences.
     for excerpt in [
         format!("| segment header | {} |", layout::SEGMENT_HEADER_BYTES),

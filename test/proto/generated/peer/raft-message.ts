@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * One Raft message, in 112 bytes. docs/protocol.md lists the fields that each type uses.
+ * One Raft message, in 112 bytes. docs/internals/protocol.md lists the fields that each type uses.
  */
 export class RaftMessage {
   bb: flatbuffers.ByteBuffer|null = null;

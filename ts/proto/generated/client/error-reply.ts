@@ -7,7 +7,7 @@ import * as flatbuffers from 'flatbuffers';
 /**
  * The response to a request that failed.
  *
- * code: the wire number of an error in docs/errors.md.
+ * code: the wire number of an error in docs/reference/errors.md.
  * outcome: 0 = not a write, 1 = not applied, 2 = unknown.
  * shard: the shard whose keys a cross-shard batch could not lock.
  */

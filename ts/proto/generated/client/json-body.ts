@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * A body that consists of one JSON object. docs/protocol.md describes the object for each frame kind.
+ * A body that consists of one JSON object. docs/internals/protocol.md describes the object for each frame kind.
  */
 export class JsonBody {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -5,7 +5,7 @@
 import * as flatbuffers from 'flatbuffers';
 
 /**
- * `json` is a ClusterStatus, with the status of every node that the sender knows. See docs/protocol.md.
+ * `json` is a ClusterStatus, with the status of every node that the sender knows. See docs/internals/protocol.md.
  */
 export class StatusReply {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -271,7 +271,7 @@ impl<'a> Executor<'a> {
     ///          backwards or jumps too far. Both rules depend only on the log.
     /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
     ///          must use a new record kind, because an unknown kind stops apply on older versions
-    ///          (safety rule 7 in docs/design-safety.md).
+    ///          (safety rule 7 in docs/internals/safety-rules.md).
     /// Tested:  tests/store/apply_batch.rs,
     ///          a_malformed_committed_record_is_handled_identically_on_all_replicas.
     fn execute_payload(

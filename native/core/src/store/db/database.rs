@@ -20,7 +20,7 @@ use crate::store::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys;
 use crate::sys::{FileSystem, RealFileSystem};
 
-/// The format version of keys and values. See docs/log-format.md.
+/// The format version of keys and values. See docs/internals/log-format.md.
 pub const FORMAT_VERSION: u32 = 5;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;

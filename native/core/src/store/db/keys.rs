@@ -1,4 +1,4 @@
-//! The layout of RocksDB keys and values. The format is frozen: see docs/log-format.md, "State
+//! The layout of RocksDB keys and values. The format is frozen: see docs/internals/log-format.md, "State
 //! machine".
 //!
 //! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
