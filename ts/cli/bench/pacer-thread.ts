@@ -10,9 +10,8 @@ const { sharedFlags, intervalMs } = workerData as PacerWorkerData;
  *   slightly later, so counting from the arrival would delay every tick.
  */
 function run(start: bigint): void {
-  const elapsedMs = Number(process.hrtime.bigint() - start) / 1e6;
-  for (let nextTickMs = performance.now() - elapsedMs + intervalMs; ; nextTickMs += intervalMs) {
-    const remainingMs = nextTickMs - performance.now();
+  for (let nextTickMs = intervalMs; ; nextTickMs += intervalMs) {
+    const remainingMs = nextTickMs - Number(process.hrtime.bigint() - start) / 1e6;
     if (remainingMs > 0) Atomics.wait(sharedFlags, FLAG_INDEX.stopped, 0, remainingMs);
     if (Atomics.load(sharedFlags, FLAG_INDEX.stopped) !== 0) return;
     // Skip this tick if the main thread has not handled the previous one yet.
