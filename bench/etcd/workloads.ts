@@ -27,7 +27,7 @@ export interface Scenario {
 export const isPut = ({ workload }: Scenario): boolean => workload === 'put' || workload === 'put-steady';
 
 const IN_FLIGHT: Readonly<Record<Workload, readonly number[]>> = {
-  put: [1, 50, 64, 1000],
+  put: [1, 8, 64, 1000],
   'put-steady': [8],
   'get-linearizable': [1, 64, 1000],
   'get-stale': [1, 1000],

@@ -1,11 +1,13 @@
-// Compares the same load on a cluster with many shards and on a cluster with one shard.
+// Compares the same load on clusters with different numbers of shards.
 import type { BenchContext } from '../lib/command.js';
-import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
+import type { EraftCluster } from '../lib/eraft-cluster.js';
+import { type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
+import { waitUntilIdle } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
-import { type Measurable, measureInterleaved } from '../lib/rounds.js';
-import { KEY_BYTES, type ShardedCluster, splitEvenly, withCluster } from './cluster.js';
-import { type GoalResult, goalResult } from './goals.js';
+import { measureInterleaved } from '../lib/rounds.js';
+import { KEY_BYTES, splitEvenly, withCluster } from './cluster.js';
+import { type GOALS, type GoalResult, goalResult } from './goals.js';
 
 export interface LoadOptions {
   readonly shards: number;
@@ -16,59 +18,69 @@ export interface LoadOptions {
 
 const KEYS = 10_000;
 
-/** Measures puts in a closed loop, where each response triggers the next put, and then at a fixed rate. */
-export function measureLoad(options: LoadOptions, context: BenchContext): Promise<GoalResult[]> {
-  return withCluster(context, 'one', (one) =>
-    withCluster(context, 'many', async (many) => {
-      await splitEvenly(many, options.shards, KEYS, context.logProgress);
-      const { rate, seconds } = options;
-      const closedLoop = { connections: 8, inFlight: 64, seconds };
-      const saturated = await compare(one, many, closedLoop, options, context);
-      const steady = await compare(one, many, { ...closedLoop, rate }, options, context);
-      const formatPair = (a: number, b: number, unit: string): string =>
-        `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`;
-      const throughput = (name: 'loadSteady' | 'loadThroughput', results: typeof saturated): GoalResult =>
-        goalResult(
-          name,
-          results.many.opsPerSecond / results.one.opsPerSecond,
-          formatPair(results.many.opsPerSecond, results.one.opsPerSecond, 'puts/s'),
-        );
-      return [
-        throughput('loadSteady', steady),
-        goalResult(
-          'loadP99',
-          steady.one.p99Ms / steady.many.p99Ms,
-          formatPair(steady.one.p99Ms, steady.many.p99Ms, 'ms'),
-        ),
-        throughput('loadThroughput', saturated),
-      ];
-    }),
-  );
+export interface ShardCountRow {
+  readonly shards: number;
+  /** 512 callers in a closed loop, where each response triggers the next put. */
+  readonly saturated: LoadMetrics;
+  /** Puts at a fixed rate. */
+  readonly steady: LoadMetrics;
 }
 
-async function compare(
-  one: ShardedCluster,
-  many: ShardedCluster,
-  loadShape: Pick<EraftLoadOptions, 'connections' | 'inFlight' | 'seconds' | 'rate'>,
-  { rounds }: LoadOptions,
-  { workspace, logProgress }: BenchContext,
-): Promise<{ readonly one: LoadMetrics; readonly many: LoadMetrics }> {
-  const loadOptions = {
-    workload: 'put',
-    warmupSeconds: 1,
-    keys: KEYS,
-    keyBytes: KEY_BYTES,
-    valueBytes: 256,
-    ...loadShape,
-  } as const;
-  const system = (name: string, { cluster }: ShardedCluster): Measurable<LoadMetrics> => {
-    return { name, measure: () => runEraftLoad(workspace, cluster, loadOptions) };
+export async function measureLoad(options: LoadOptions, context: BenchContext): Promise<GoalResult[]> {
+  const [one, many] = await measureShardCounts([1, options.shards], options, context);
+  if (one === undefined || many === undefined) throw new BenchError('no measurements were taken');
+  const compare = (name: keyof typeof GOALS, a: number, b: number, unit: string): GoalResult =>
+    goalResult(name, a / b, `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`);
+  return [
+    compare('loadSteady', many.steady.opsPerSecond, one.steady.opsPerSecond, 'puts/s'),
+    compare('loadP99', one.steady.p99Ms, many.steady.p99Ms, 'ms'),
+    compare('loadThroughput', many.saturated.opsPerSecond, one.saturated.opsPerSecond, 'puts/s'),
+  ];
+}
+
+/** Starts one cluster for each number of shards, and measures them in interleaved rounds. */
+export function measureShardCounts(
+  shardCounts: readonly number[],
+  options: Omit<LoadOptions, 'shards'>,
+  context: BenchContext,
+): Promise<ShardCountRow[]> {
+  const clusters = new Map<number, EraftCluster>();
+  const startRemainingAndMeasure = async (): Promise<ShardCountRow[]> => {
+    const shards = shardCounts[clusters.size];
+    if (shards !== undefined)
+      return withCluster(context, `shards-${shards}`, async (started) => {
+        await splitEvenly(started, shards, KEYS, context.logProgress);
+        clusters.set(shards, started.cluster);
+        return startRemainingAndMeasure();
+      });
+    const saturated = await measurePuts(clusters, { ...options, rate: 0 }, context);
+    const steady = await measurePuts(clusters, options, context);
+    return shardCounts.map((count) => ({ shards: count, saturated: saturated(count), steady: steady(count) }));
   };
-  const results = await measureInterleaved([system('one', one), system('many', many)], rounds, (name, round, metrics) =>
-    logProgress(
-      `load, ${name}, round ${round}: ${formatNumber(metrics.opsPerSecond)}/s, p99 ${formatNumber(metrics.p99Ms)} ms`,
-    ),
+  return startRemainingAndMeasure();
+}
+
+/** Returns a function that looks up the median result for a number of shards. */
+async function measurePuts(
+  clusters: ReadonlyMap<number, EraftCluster>,
+  { rounds, seconds, rate }: Omit<LoadOptions, 'shards'>,
+  { workspace, logProgress }: BenchContext,
+): Promise<(shards: number) => LoadMetrics> {
+  const sizes = { keys: KEYS, keyBytes: KEY_BYTES, valueBytes: 256 };
+  const load = { workload: 'put', connections: 8, inFlight: 64, warmupSeconds: 2, seconds, rate, ...sizes } as const;
+  const systems = [...clusters].map(([shards, cluster]) => ({
+    name: String(shards),
+    measure: async () => {
+      await waitUntilIdle([...clusters.values()].flatMap(({ pids }) => pids));
+      return runEraftLoad(workspace, cluster, load);
+    },
+  }));
+  const results = await measureInterleaved(systems, rounds, (name, round, { opsPerSecond, p99Ms }) =>
+    logProgress(`${name} shards, round ${round}: ${formatNumber(opsPerSecond)}/s, p99 ${formatNumber(p99Ms)} ms`),
   );
-  if (results.one === undefined || results.many === undefined) throw new BenchError('no measurements were taken');
-  return { one: results.one.median, many: results.many.median };
+  return (shards) => {
+    const result = results[shards];
+    if (result === undefined) throw new BenchError('no measurements were taken');
+    return result.median;
+  };
 }

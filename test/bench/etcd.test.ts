@@ -51,7 +51,7 @@ test('there is one row per workload and concurrency, and the workload with the l
   );
   assert.deepEqual(names, [
     'put 1/1',
-    'put 50/50',
+    'put 8/8',
     'put 64/64',
     'put 1000/100',
     'put-steady 8/8',
@@ -64,10 +64,10 @@ test('there is one row per workload and concurrency, and the workload with the l
   ]);
   assert.deepEqual(
     // The second argument keeps only the scenarios with that many requests in flight.
-    buildScenarios(['put'], [50]).map(({ inFlight }) => inFlight),
-    [50],
+    buildScenarios(['put'], [8]).map(({ inFlight }) => inFlight),
+    [8],
   );
-  assert.throws(() => buildScenarios(['get-stale'], [50]), UsageError);
+  assert.throws(() => buildScenarios(['get-stale'], [8]), UsageError);
 });
 
 const SCENARIO: Scenario = { workload: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
