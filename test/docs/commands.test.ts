@@ -22,7 +22,7 @@ const DOC_TESTS = {
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));
 const ALL_SNIPPETS = [...SNIPPETS.values()].flat();
 /** These pages mention options of the benchmarks and the simulator, which the CLI does not have. */
-const PAGES_ABOUT_OTHER_PROGRAMS = /^docs\/(benchmarks|design[\w-]*)\.md/;
+const PAGES_ABOUT_OTHER_PROGRAMS = /^docs\/(explanation\/benchmarks\.md|internals\/)/;
 /** Options that pages may mention although the CLI does not declare them: `--help`, and those of other programs. */
 const FOREIGN_OPTIONS = ['--help', '--heap-growing-percent', '--external', '--cacert'];
 
@@ -54,6 +54,11 @@ async function runDocTest(path: string, snippets: readonly Snippet[]): Promise<v
 
 describe('the commands and programs of each page work as documented', { concurrency: 3 }, () => {
   for (const [path, snippets] of SNIPPETS) test(path, () => runDocTest(path, snippets));
+});
+
+test('every doc test belongs to a page that exists', () => {
+  const withoutPage = Object.keys(DOC_TESTS).filter((path) => !PAGES.includes(path));
+  assert.deepEqual(withoutPage, []);
 });
 
 describe('commands that cannot be run pass a static check', { concurrency: 2 }, () => {
