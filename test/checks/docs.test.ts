@@ -1,8 +1,8 @@
 // Checks facts that are written in two places, such as in the code and in the documentation: error codes, the CLI's
 // advice for each error, and limits.
 //
-// The columns of docs/reference/errors.md are, from index 0: code, wire number (the error's number in the binary protocol),
-// retryable, outcome (whether a failed write may have been applied), meaning and remedy.
+// The columns of docs/reference/errors.md are, from index 0: code, wire number (the error's number in the binary
+// protocol), retryable, outcome (whether a failed write may have been applied), meaning and remedy.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';

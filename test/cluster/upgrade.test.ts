@@ -1,5 +1,5 @@
-// Performs the rolling upgrade that docs/how-to/operate/upgrade.md describes. The feature level is like etcd's cluster version: it
-// rises once all nodes run the new version, and from then on the old version must refuse to start.
+// Performs the rolling upgrade that docs/how-to/operate/upgrade.md describes. The feature level is like etcd's cluster
+// version: it rises once all nodes run the new version, and from then on the old version must refuse to start.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';

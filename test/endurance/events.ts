@@ -118,8 +118,8 @@ export const FATAL_EVENTS = {
 };
 
 /**
- * Performs a rolling upgrade, as described in docs/how-to/operate/upgrade.md, and waits until the cluster has raised its feature
- * level (the version of the replicated behaviour that all nodes support).
+ * Performs a rolling upgrade, as described in docs/how-to/operate/upgrade.md, and waits until the cluster has raised
+ * its feature level (the version of the replicated behaviour that all nodes support).
  */
 export async function upgrade(context: EventContext): Promise<void> {
   const { cluster, adminClient } = context;

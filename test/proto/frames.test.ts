@@ -1,5 +1,5 @@
-// Round-trip tests of the frames between clients and nodes (docs/internals/protocol.md). Each has a 16-byte header and a
-// FlatBuffers body. The hand-written encoders are also compared with the generated FlatBuffers code.
+// Round-trip tests of the frames between clients and nodes (docs/internals/protocol.md). Each has a 16-byte header and
+// a FlatBuffers body. The hand-written encoders are also compared with the generated FlatBuffers code.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';

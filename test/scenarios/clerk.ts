@@ -1,6 +1,6 @@
 // A test client modelled on the "clerk" of MIT's distributed systems course 6.824. It runs one operation at a time, and
-// retries on each node in rotation until it gets a response. It uses only what docs/internals/protocol.md specifies: all attempts
-// of a write share a session and a sequence number, so the write is applied once.
+// retries on each node in rotation until it gets a response. It uses only what docs/internals/protocol.md specifies:
+// all attempts of a write share a session and a sequence number, so the write is applied once.
 import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';

@@ -1,5 +1,5 @@
-// Tests the HTTP API of docs/reference/http.md against a real node, on both HTTP backends (uWebSockets.js, and node:http with
-// ws).
+// Tests the HTTP API of docs/reference/http.md against a real node, on both HTTP backends (uWebSockets.js, and
+// node:http with ws).
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';

@@ -106,7 +106,10 @@ function parseReply(input: string, start: number): { reply: RedisReply; end: num
   return { reply: items, end };
 }
 
-/** Converts an error reply (see docs/how-to/develop/redis-clients.md). One that no fault explains becomes `ERAFT_BAD_REQUEST`. */
+/**
+ * Converts an error reply (see docs/how-to/develop/redis-clients.md). One that no fault explains becomes
+ * `ERAFT_BAD_REQUEST`.
+ */
 function toError(line: string): EraftError {
   const [prefix = ''] = line.split(' ', 1);
   if (prefix === 'UNCERTAIN') return new EraftError('ERAFT_OUTCOME_UNKNOWN', line);

@@ -1,5 +1,5 @@
-// Tests `eraft cert`, and enabling TLS in a cluster of processes as docs/how-to/deploy/certificates.md describes: a first rolling
-// restart makes TLS optional, and a second one makes it mandatory.
+// Tests `eraft cert`, and enabling TLS in a cluster of processes as docs/how-to/deploy/certificates.md describes: a
+// first rolling restart makes TLS optional, and a second one makes it mandatory.
 import assert from 'node:assert/strict';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';

@@ -15,7 +15,8 @@ export interface KeyvEraftOptions {
 
 /**
  * A Keyv storage adapter that is backed by a `Store` or `Client`. Create one adapter per Keyv instance. TTLs are
- * enforced by the store. Methods reject with an `EraftError` (see docs/reference/errors.md). See docs/how-to/develop/adapters.md.
+ * enforced by the store. Methods reject with an `EraftError` (see docs/reference/errors.md). See
+ * docs/how-to/develop/adapters.md.
  *
  * @example
  * import { KeyvEraft } from 'eraft/keyv';

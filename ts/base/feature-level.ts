@@ -1,4 +1,7 @@
-/** A version of replicated behavior, which all nodes must support before any node uses it. See docs/how-to/operate/upgrade.md. */
+/**
+ * A version of replicated behavior, which all nodes must support before any node uses it. See
+ * docs/how-to/operate/upgrade.md.
+ */
 export interface FeatureLevel {
   readonly number: number;
   /** The first version of eraft that supports this level. */

@@ -22,7 +22,9 @@ export interface ClientOptions {
   cluster?: string;
   /** The timeout in milliseconds for `connect`, and for calls that do not set their own. Default: 5,000. */
   timeoutMs?: number;
-  /** Enables TLS; see docs/how-to/deploy/certificates.md. `{}` trusts the default certificate authorities of Node.js. */
+  /**
+   * Enables TLS; see docs/how-to/deploy/certificates.md. `{}` trusts the default certificate authorities of Node.js.
+   */
   tls?: ClientTlsOptions | undefined;
   /** The timeout in milliseconds for connecting to one endpoint. Default: 2,000. */
   connectTimeoutMs?: number;
@@ -41,8 +43,8 @@ export interface ClientOptions {
   /** A name for this client, which appears in the nodes' logs. */
   name?: string;
   /**
-   * The access token, for a cluster with access control; see docs/how-to/deploy/users.md. If this is a function, it is called for
-   * each new connection, which allows token rotation.
+   * The access token, for a cluster with access control; see docs/how-to/deploy/users.md. If this is a function, it is
+   * called for each new connection, which allows token rotation.
    */
   token?: TokenSource | undefined;
 }

@@ -278,7 +278,8 @@ export type TransactionResult<T> =
  * made in the same event-loop turn are sent as a batch, and writes to one key are applied in call order.
  *
  * Methods never throw synchronously, except for `as`. They reject with a `TypeError` or `RangeError` for an invalid
- * argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are common to all methods:
+ * argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are common to all
+ * methods:
  *
  * - `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE`, `ERAFT_VALUE_TOO_LARGE`: a size limit was violated.
  * - `ERAFT_UNAVAILABLE`, `ERAFT_OVERLOADED`, `ERAFT_READ_TIMEOUT`: nothing was changed, and it is safe to retry.

@@ -1,5 +1,5 @@
-// Requests to the HTTP API (docs/reference/http.md) of the node that served the console. Paths are relative, so the console also
-// works behind a proxy that adds a path prefix.
+// Requests to the HTTP API (docs/reference/http.md) of the node that served the console. Paths are relative, so the
+// console also works behind a proxy that adds a path prefix.
 
 /**
  * The token is kept in sessionStorage, so it is discarded with the tab. Unlike a cookie, it is never attached to

@@ -51,8 +51,8 @@ export interface NodeOptions {
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Allows listening on a non-loopback address without the protection of TLS and access control; see docs/how-to/deploy/users.md.
-   * `Store.serve` inherits this setting unless it is given its own. Default: false.
+   * Allows listening on a non-loopback address without the protection of TLS and access control; see
+   * docs/how-to/deploy/users.md. `Store.serve` inherits this setting unless it is given its own. Default: false.
    */
   readonly insecure?: boolean | undefined;
   /**

@@ -28,14 +28,18 @@ export interface ServeOptions {
    * address.
    */
   readonly advertise?: string | undefined;
-  /** The address to listen on for Redis clients, as `host:port`. See docs/how-to/develop/redis-clients.md. Default: no Redis listener. */
+  /**
+   * The address to listen on for Redis clients, as `host:port`. See docs/how-to/develop/redis-clients.md. Default: no
+   * Redis listener.
+   */
   readonly redis?: string | undefined;
   /** The Redis address that SENTINEL commands report for this node, as `host:port`. Default: derived from `redis`. */
   readonly redisAdvertise?: string | undefined;
   /** The master name that SENTINEL MASTERS reports, of 1 to 128 ASCII characters without spaces. Default: `mymaster`. */
   readonly redisMasterName?: string | undefined;
   /**
-   * The certificate that the listeners present to clients. See docs/how-to/deploy/certificates.md. Default: the store's `tls` option.
+   * The certificate that the listeners present to clients. See docs/how-to/deploy/certificates.md. Default: the store's
+   * `tls` option.
    */
   readonly tls?: TlsOptions | undefined;
   /**
@@ -48,7 +52,9 @@ export interface ServeOptions {
    * uWebSockets.js if it is installed, except with TLS or in a worker thread.
    */
   readonly server?: BackendChoice | undefined;
-  /** Overrides the limits on connections, requests in flight and unread responses. See docs/reference/configuration.md. */
+  /**
+   * Overrides the limits on connections, requests in flight and unread responses. See docs/reference/configuration.md.
+   */
   readonly limits?: Partial<ServerLimits> | undefined;
 }
 

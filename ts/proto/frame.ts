@@ -5,8 +5,8 @@
 // sockets, retries or request handling. It may import ts/base, the types and constants of ts/raft, and ./generated,
 // which `npm run proto` writes.
 //
-// Read this file first, then connection-frames.ts, command-batch.ts and result-batch.ts. docs/internals/protocol.md specifies the
-// protocol.
+// Read this file first, then connection-frames.ts, command-batch.ts and result-batch.ts. docs/internals/protocol.md
+// specifies the protocol.
 import { putU32, u32At } from './integers.js';
 import { malformed } from './table-reader.js';
 

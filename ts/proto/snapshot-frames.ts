@@ -1,6 +1,6 @@
-// Codecs for the frames that transfer a Raft snapshot from a leader to a follower (proto/peer.fbs, docs/internals/protocol.md).
-// The leader sends an offer and then chunks, and the follower acknowledges them. peer-frames.ts describes a frame's
-// prefix, head and tail.
+// Codecs for the frames that transfer a Raft snapshot from a leader to a follower (proto/peer.fbs,
+// docs/internals/protocol.md). The leader sends an offer and then chunks, and the follower acknowledges them.
+// peer-frames.ts describes a frame's prefix, head and tail.
 
 import { Builder } from 'flatbuffers';
 import { SnapshotAck as AckTable } from './generated/peer/snapshot-ack.js';

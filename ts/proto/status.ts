@@ -165,7 +165,10 @@ export interface Mismatch {
   readonly isDisputed: boolean;
 }
 
-/** The results of the consistency checks, which compare the replicas of each shard. See docs/how-to/operate/consistency-check.md. */
+/**
+ * The results of the consistency checks, which compare the replicas of each shard. See
+ * docs/how-to/operate/consistency-check.md.
+ */
 export interface ConsistencyStatus {
   /**
    * The last complete check: all replicas of all shards have been compared since this time, in milliseconds since the

@@ -5,8 +5,8 @@
 // clock, randomness, promises or logging, and never sees entry payloads or encoded messages. It imports nothing from
 // other directories; logic that needs a timer belongs in ts/multiraft.
 //
-// Comments cite numbered safety rules, which are in docs/internals/safety-rules.md. The tests and transcripts that they name
-// without a full path are in test/raft.
+// Comments cite numbered safety rules, which are in docs/internals/safety-rules.md. The tests and transcripts that they
+// name without a full path are in test/raft.
 //
 // - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
 // - ready.ts: the output.

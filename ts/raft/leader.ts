@@ -456,8 +456,8 @@ export class LeaderState {
   // Claim:   a committed entry is durable on a quorum, and every later leader has it.
   // Why:     each voter, including the leader, is counted only up to its durable index. The entry at the new commit
   //          index is of the current term, so that quorum rejects any candidate that lacks it (Raft paper, §5.4.1).
-  // Assumes: followers acknowledge only durable, matching entries (safety rule 2 in docs/internals/safety-rules.md), and
-  //          `RaftLog.markDurable` ignores stale notifications for the leader's own log.
+  // Assumes: followers acknowledge only durable, matching entries (safety rule 2 in docs/internals/safety-rules.md),
+  //          and `RaftLog.markDurable` ignores stale notifications for the leader's own log.
   // Tested:  transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, which checks CommittedOnQuorum after every
   //          step.
   #maybeCommit(): void {

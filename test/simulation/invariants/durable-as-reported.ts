@@ -6,8 +6,8 @@ import type { TrackedReplica } from '../tracked-replica.js';
  * compares the log that is really synced (`durableLog`) with `image`, the simulator's record of what was reported as
  * durable.
  *
- * Source: safety rule 3 (a durability notification names the exact entry that it covers) in docs/internals/safety-rules.md; for
- *         such bugs see etcd-io/raft commit 437bcb8 and etcd#14370.
+ * Source: safety rule 3 (a durability notification names the exact entry that it covers) in
+ * docs/internals/safety-rules.md; for         such bugs see etcd-io/raft commit 437bcb8 and etcd#14370.
  */
 export class DurableAsReported implements Invariant {
   readonly #context: GroupContext;

@@ -9,7 +9,8 @@ const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte
  * or "responses" to background reads. A "frame" is one message from a client, and a "forward" is a request that was
  * passed on to the leader.
  *
- * Sources of this invariant: docs/internals/replication.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
+ * Sources of this invariant: docs/internals/replication.md; etcd-io/raft `MaxInflightMsgs`,
+ * `MaxUncommittedEntriesSize`.
  */
 export class QueuesBounded implements Invariant {
   readonly #context: Pick<GroupContext, 'fail'>;

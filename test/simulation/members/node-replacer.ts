@@ -1,5 +1,6 @@
-// Simulates an administrator who replaces nodes whose disks were wiped, following docs/how-to/operate/troubleshoot.md. A new node joins,
-// and `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
+// Simulates an administrator who replaces nodes whose disks were wiped, following docs/how-to/operate/troubleshoot.md.
+// A new node joins, and `eraft node replace` moves the lost node's shards away and makes the new node a voter in its
+// place.
 import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { SimulationContext } from '../faults/context.js';

@@ -1,6 +1,6 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
-// configuration file key (`dataDir`) are derived from each name. A test checks docs/reference/configuration.md against this
-// table.
+// configuration file key (`dataDir`) are derived from each name. A test checks docs/reference/configuration.md against
+// this table.
 //
 // Terms in the descriptions:
 // - A shard is a key range with its own Raft group. The store is the RocksDB database to which entries are applied.

@@ -13,7 +13,8 @@
 //          cases: every copy was definitely rejected; or an earlier batch of its session will never be in the log, and
 //          nothing after a gap is applied. A group that has lost keys in a split responds with ERAFT_WRONG_SHARD and
 //          never regains them, so no copy can be applied after that response either.
-// Assumes: a node's `not-applied` response is final for the copy that it answers (docs/internals/protocol.md, "Errors").
+// Assumes: a node's `not-applied` response is final for the copy that it answers (docs/internals/protocol.md,
+//          "Errors").
 // Tested:  test/client/exactly-once.test.ts, against a model of the log with lost, duplicated and delayed copies.
 //
 // Ordering: a new session is used only when no caller is waiting for a batch of a retired session.

@@ -10,8 +10,9 @@
 // 5. Forget: the coordinator deletes its record of the lock.
 //
 // `LockAttempt` leads up to the first decide step, and `advanceResolution` continues from there for each lock. They are
-// separate because any leader may have to resolve a lock whose attempt was lost in a crash. docs/internals/transaction-protocol.md has
-// their transition tables, and native/core/src/store/txn explains why each step is safe.
+// separate because any leader may have to resolve a lock whose attempt was lost in a crash.
+// docs/internals/transaction-protocol.md has their transition tables, and native/core/src/store/txn explains why each
+// step is safe.
 
 import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';

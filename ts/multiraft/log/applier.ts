@@ -19,8 +19,8 @@ const EXECUTION_LAG_MAX = 4;
  * when. Only this side knows the commit index, the waiting clients and the timers. native/core/src/engine/apply.rs
  * holds the *mechanism* for all groups: it picks the thread, keeps log order and retries failed writes.
  *
- * Only committed and locally durable entries may be applied (safety rule 4, docs/internals/safety-rules.md). The Raft core
- * enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.
+ * Only committed and locally durable entries may be applied (safety rule 4, docs/internals/safety-rules.md). The Raft
+ * core enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.
  */
 export class Applier {
   readonly #stateMachine: StateMachine;

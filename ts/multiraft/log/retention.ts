@@ -43,11 +43,11 @@ export interface RetentionInput {
  *
  * SAFETY: compaction is irreversible.
  * Claim:   a replica can always rebuild its state from its own disk, and every follower can still catch up.
- * Why:     the result never exceeds the store's flushed index (safety rule 5, docs/internals/safety-rules.md), and later entries
- *          are replayed from the log. Entries that a member still needs are discarded only on request or if the log
- *          exceeds its limit. That member then receives a snapshot at or after the compacted index. The entries after a
- *          snapshot in transfer are kept until its follower has caught up, as long as the log stays within
- *          `logLimitFactor` times the limit. Beyond that, the follower starts over with a newer snapshot.
+ * Why:     the result never exceeds the store's flushed index (safety rule 5, docs/internals/safety-rules.md), and
+ *          later entries are replayed from the log. Entries that a member still needs are discarded only on request or
+ *          if the log exceeds its limit. That member then receives a snapshot at or after the compacted index. The
+ *          entries after a snapshot in transfer are kept until its follower has caught up, as long as the log stays
+ *          within `logLimitFactor` times the limit. Beyond that, the follower starts over with a newer snapshot.
  * Assumes: `raft.compactionLimit` is correct. The storage engine also refuses to pass the flushed index.
  * Tested:  test/multiraft/retention.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/disk-usage.test.ts
  */

@@ -1,5 +1,5 @@
-// The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md. `buildRoutes`
-// maps each path to its handler, and `createHandlers` gives each handler its dependencies.
+// The HTTP API, for curl and for languages without a client library. It is specified in docs/reference/http.md.
+// `buildRoutes` maps each path to its handler, and `createHandlers` gives each handler its dependencies.
 
 import type { Bytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';

@@ -6,8 +6,8 @@ import type { Exchange, Handler } from './exchange.js';
 import { parseRights } from './users.js';
 
 /**
- * The query parameters that are logged. Any others could contain a secret that was pasted by mistake. docs/reference/http.md
- * describes the requests that use them.
+ * The query parameters that are logged. Any others could contain a secret that was pasted by mistake.
+ * docs/reference/http.md describes the requests that use them.
  */
 const AUDITED_PARAMETERS = [
   'id',

@@ -1,4 +1,5 @@
-// /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/internals/snapshot-format.md).
+// /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup
+// (docs/internals/snapshot-format.md).
 
 import type { Clock } from '../../base/clock.js';
 import type { KeyValue } from '../../client/key-value.js';

@@ -93,7 +93,8 @@ impl Runner {
 }
 
 /// The reason why a unit of work failed. Such an error is local to this node, so it never becomes a
-/// command's result, which must be equal on all replicas (safety rule 6, docs/internals/safety-rules.md).
+/// command's result, which must be equal on all replicas (safety rule 6,
+/// docs/internals/safety-rules.md).
 enum ApplyError {
     /// The work would block, or is too expensive for this thread.
     Busy,

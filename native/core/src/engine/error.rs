@@ -8,9 +8,9 @@ use crate::wal::WalError;
 /// Defines `ErrorCode` from one list of variants, wire codes and names.
 macro_rules! error_codes {
     ($($(#[$doc:meta])* $variant:ident = $wire_code:literal => $name:literal,)*) => {
-        /// The codes of `ts/base/errors.ts` that native code returns; `docs/reference/errors.md` explains
-        /// each. The discriminants are the wire codes, the numbers that are sent to JavaScript and
-        /// to clients. A test checks that they match those in TypeScript.
+        /// The codes of `ts/base/errors.ts` that native code returns; `docs/reference/errors.md`
+        /// explains each. The discriminants are the wire codes, the numbers that are sent to
+        /// JavaScript and to clients. A test checks that they match those in TypeScript.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u16)]
         pub enum ErrorCode {

@@ -264,7 +264,8 @@ pub(super) fn open_store(
 }
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes
-/// (safety rule 4 in docs/internals/safety-rules.md). Otherwise the log or the store has been replaced.
+/// (safety rule 4 in docs/internals/safety-rules.md). Otherwise the log or the store has been
+/// replaced.
 fn check_log_matches_store(
     dir: &Path,
     store: &Store,

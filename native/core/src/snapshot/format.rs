@@ -1,5 +1,5 @@
-//! The format of a snapshot's chunks and trailer; see docs/internals/snapshot-format.md. Any change requires
-//! a new format version.
+//! The format of a snapshot's chunks and trailer; see docs/internals/snapshot-format.md. Any change
+//! requires a new format version.
 //!
 //! ```text
 //! chunk    0       4          8             12     16           20              24     28       32

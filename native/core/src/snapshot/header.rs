@@ -1,4 +1,5 @@
-//! The snapshot header; see docs/internals/snapshot-format.md. Any change requires a new format version.
+//! The snapshot header; see docs/internals/snapshot-format.md. Any change requires a new format
+//! version.
 //!
 //! ```text
 //! 0        8         12             16                20      24             40        56   72      80     88     96         104

@@ -10,8 +10,8 @@
 //! May import: `bytes`, `command` (its limits), `record`, `sys`.
 //!
 //! A file is a sequence of *parts*: the header (part 0), the chunks of rows, and the trailer. A
-//! transfer sends one part at a time, and can resume at any part. `docs/internals/snapshot-format.md`
-//! specifies the bytes. Start reading at `header.rs`.
+//! transfer sends one part at a time, and can resume at any part.
+//! `docs/internals/snapshot-format.md` specifies the bytes. Start reading at `header.rs`.
 
 mod compress;
 mod encoder;

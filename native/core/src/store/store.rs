@@ -16,8 +16,8 @@
 //!          boundaries. An apply batch is written atomically with the applied index, so a crash
 //!          loses all or none of it, and replaying the log produces the same results.
 //! Assumes: the caller (`crate::engine`) passes in only records that are committed and locally
-//!          durable (safety rule 4 in docs/internals/safety-rules.md). Results depend only on the log and
-//!          the state.
+//!          durable (safety rule 4 in docs/internals/safety-rules.md). Results depend only on the
+//!          log and the state.
 //! Tested:  `tests/store/model.rs`, with random apply batch boundaries, writes and crashes;
 //!          `tests/store/execute.rs`.
 //!

@@ -1,5 +1,5 @@
-//! The binary layout of segments and frames. `docs/internals/log-format.md` documents it, and a test checks
-//! that the sizes agree.
+//! The binary layout of segments and frames. `docs/internals/log-format.md` documents it, and a
+//! test checks that the sizes agree.
 //!
 //! A *segment* is one file of the WAL. It holds *frames*, each written with one fsync. A frame
 //! holds *items* (metadata, see `items.rs`) and *records* (encoded log entries). Its *commit

@@ -23,8 +23,8 @@
 //!                                           └─ rewrite              copies old records forward
 //! read ◄─ group                      record locations, and a cache of recent records
 //! ```
-//! `docs/internals/log-format.md` specifies the format, the possible crash states and how recovery handles
-//! each. Start reading at `writer.rs`.
+//! `docs/internals/log-format.md` specifies the format, the possible crash states and how recovery
+//! handles each. Start reading at `writer.rs`.
 
 mod busy_poll;
 mod error;

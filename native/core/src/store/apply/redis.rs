@@ -85,8 +85,8 @@ pub(super) struct RedisExecutor<'b, 'a> {
     command: &'b Command<'b>,
     inaccessible_key: Option<Vec<u8>>,
     /// An error of this replica, such as a RocksDB error. It must not become the command's result,
-    /// or replicas would diverge (safety rule 6 in docs/internals/safety-rules.md). The log entry is
-    /// executed again, or the group stops applying its log.
+    /// or replicas would diverge (safety rule 6 in docs/internals/safety-rules.md). The log entry
+    /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
 }
 

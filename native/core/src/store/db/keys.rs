@@ -1,5 +1,5 @@
-//! The layout of RocksDB keys and values. The format is frozen: see docs/internals/log-format.md, "State
-//! machine".
+//! The layout of RocksDB keys and values. The format is frozen: see docs/internals/log-format.md,
+//! "State machine".
 //!
 //! A *row* is one RocksDB key with its value. Each key begins with a *keyspace* id. Keyspaces
 //! separate the states of different Raft groups, and also a group's old state from the snapshot

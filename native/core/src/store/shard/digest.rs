@@ -12,8 +12,8 @@
 //!          prefixes.
 //! Tested:  tests/store/digest.rs.
 //!
-//! Nodes of different versions compare their digests (docs/internals/consistency-checks.md). A change to the
-//! hash, or to the encoding of any row, therefore needs a new feature level.
+//! Nodes of different versions compare their digests (docs/internals/consistency-checks.md). A
+//! change to the hash, or to the encoding of any row, therefore needs a new feature level.
 
 use std::sync::Arc;
 
