@@ -36,6 +36,9 @@ function config(eleventy) {
   eleventy.addPassthroughCopy({
     'scripts/site/theme/site.css': 'site.css',
     'scripts/site/theme/site.js': 'site.js',
+    'scripts/site/theme/diagrams.js': 'diagrams.js',
+    'node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js': 'mermaid.js',
+    'node_modules/@mermaid-js/tiny/LICENSE': 'mermaid-license.txt',
     'node_modules/minisearch/dist/umd/index.js': 'minisearch.js',
     'node_modules/minisearch/LICENSE.txt': 'minisearch-license.txt',
     ...Object.fromEntries(images.map((path) => [path, path])),

@@ -9,6 +9,12 @@ const markdown = new MarkdownIt({
 // Wrap tables in a focusable container, so that wide ones scroll horizontally, also with the keyboard.
 markdown.renderer.rules.table_open = () => '<div class="wide" tabindex="0"><table>';
 markdown.renderer.rules.table_close = () => '</table></div>';
+// The browser replaces the text of a Mermaid block with a diagram (theme/diagrams.js).
+const renderCodeBlock = markdown.renderer.rules.fence;
+markdown.renderer.rules.fence = (tokens, i, ...rest) =>
+  tokens[i].info === 'mermaid'
+    ? `<div class="mermaid wide" tabindex="0">${markdown.utils.escapeHtml(tokens[i].content)}</div>`
+    : renderCodeBlock(tokens, i, ...rest);
 
 function textOf(token) {
   return token.children?.map((child) => (child.type === 'softbreak' ? ' ' : child.content)).join('') ?? token.content;

@@ -62,9 +62,17 @@ test('on a phone screen, the "next" links lead through all numbered pages, and n
   ));
 
 test('pressing Enter in the search box opens the matching section', () =>
-  visit(`${SITE}docs/api.html`, async (page) => {
+  visit(`${SITE}docs/index.html`, async (page) => {
     await page.getByRole('searchbox').fill('disk ful');
     await page.getByRole('link', { name: 'The disk is full' }).waitFor();
     await page.keyboard.press('Enter');
-    await page.waitForURL(`${SITE}docs/operations.html#the-disk-is-full`);
+    await page.waitForURL(`${SITE}docs/how-to/operate/troubleshoot.html#the-disk-is-full`);
   }));
+
+for (const file of listFiles('build/site', ['.html']).filter((path) => readText(path).includes('class="mermaid')))
+  test(`the diagrams of ${file} render`, () =>
+    visit(pathToFileURL(join(ROOT, file)).href, async (page) => {
+      // A diagram has the title from its `accTitle` line. The image that reports a syntax error has none.
+      for (const diagram of await page.locator('.mermaid').all())
+        await diagram.locator('> svg > title').waitFor({ state: 'attached' });
+    }));
