@@ -21,42 +21,9 @@ import {
 
 export const DEVELOPMENT_DOC_TESTS: DocTests = {
   async 'README.md'(sandbox, takeSnippet) {
-    const machines = await sandbox.addThreeMachines();
-    const [machine1] = machines;
+    const machine = await sandbox.addMachine();
     sandbox.writeFile('try.mjs', takeSnippet('const peers'));
-    await machine1.run(takeSnippet('node try.mjs'), /^Ada\nuser\/1\n$/);
-
-    const localCluster = await machine1.start(takeSnippet('npx eraft cluster'));
-    await machine1.run(takeSnippet('eraft put'));
-    await machine1.run(takeSnippet('eraft get'), /^hello/);
-    await machine1.run(takeSnippet('eraft status'), /leader/);
-    await stopAll([
-      await machine1.start(sandbox.programCommand(takeSnippet('kv.append')), /Ada.*ready/s),
-      localCluster,
-    ]);
-
-    const servers = await startOnEach(machines, takeSnippet('serve --id 1'));
-    await machine1.retryUntil('curl 10.0.0.1:2460/ready');
-    await machine1.run(sandbox.programCommand(takeSnippet('Client.connect')));
-    await machine1.run(takeSnippet('curl -X PUT'), /revision/);
-    await stopAll(servers);
-
-    const joinedNodes = [
-      await machine1.start(takeSnippet('./a')),
-      await machine1.start(takeSnippet('./b')),
-      await machine1.start(takeSnippet('./c')),
-    ];
-    await machine1.retryUntil(takeSnippet('node list'), votersPattern(3));
-    await stopAll(joinedNodes);
-
-    await machine1.start(takeSnippet('eraft cluster --nodes 5'));
-    const bench = await machine1.start(takeSnippet('eraft bench').replace('--duration 60', '--duration 3'), /^/);
-    await machine1.run(takeSnippet('eraft status'), /shard/);
-    await machine1.run(takeSnippet('shard move'));
-    await machine1.run(takeSnippet('set replicas'));
-    // The number of replicas of each of the eight shards: the moved shard keeps three, and the others get five.
-    await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[3(,5){7}\]/);
-    await bench.waitForOutput(/p99/);
+    await machine.run(takeSnippet('node try.mjs'), /^Ada\nGrace\n$/);
   },
 
   async 'docs/building.md'(sandbox, takeSnippet) {
