@@ -56,8 +56,8 @@ export function lineChart(xLabel: string, yLabel: string, points: readonly Point
 
 /** The background is opaque, so that the chart is legible on a dark page too. */
 function toSvg(options: Plot.PlotOptions): string {
-  const { document } = parseHTML('');
-  const style = 'background: white; color: #1d232b; font-size: 14px';
+  const { document } = parseHTML('<html></html>');
+  const style = { background: 'white', color: '#1d232b', fontSize: '14px' };
   const svg = Plot.plot({ ...options, document, style, color: COLOR, width: 720, marginBottom: 50 });
   svg.setAttribute('xmlns', 'http://www.w3.org/2000/svg');
   return `${svg.outerHTML}\n`;
