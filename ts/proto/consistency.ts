@@ -1,6 +1,6 @@
 // The results of consistency checks, which compare the replicas of a shard (docs/internals/consistency-checks.md), and
 // the codec for an operator's requests. Those are infrequent, so they are encoded as JSON. docs/internals/protocol.md
-// describes each field.
+// describes their use.
 import { FRAME } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNonNegativeInteger, isOptional, isString } from './json-validators.js';

@@ -1,5 +1,5 @@
 // Codecs for membership requests and their replies. They are infrequent, so they are encoded as JSON.
-// docs/internals/protocol.md describes each field.
+// docs/internals/protocol.md describes their use.
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';

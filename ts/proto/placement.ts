@@ -1,5 +1,5 @@
 // Codecs for shard placement requests and their replies. They are infrequent, so they are encoded as JSON.
-// docs/internals/protocol.md describes each field.
+// docs/internals/protocol.md describes their use.
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';

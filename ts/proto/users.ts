@@ -1,5 +1,5 @@
 // The types of users and tokens, and the decoder for user management requests. The requests are infrequent, so they are
-// encoded as JSON. docs/internals/protocol.md describes each field.
+// encoded as JSON. docs/internals/protocol.md describes their use.
 import { createHash } from 'node:crypto';
 import { isWellFormed, type JsonBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
