@@ -1,6 +1,6 @@
 // Tests how `eraft serve` loads, validates and prints its configuration.
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
@@ -199,16 +199,6 @@ test('every default is unchanged after it is formatted and parsed again', () => 
   for (const { name, type, default: value } of OPTIONS) {
     if (value !== undefined) assert.deepEqual(type.parse(type.format(value)), value, name);
   }
-});
-
-test('docs/reference/configuration.md lists every option with its default and description', () => {
-  const lines = readFileSync(new URL('../../../docs/reference/configuration.md', import.meta.url), 'utf8').split('\n');
-  const documented = lines.filter((line) => /^\| `[a-z]\w*` \|/.test(line));
-  const expected = OPTIONS.map(
-    ({ name, type, default: value, description }) =>
-      `| \`${name}\` | ${value === undefined ? 'none' : `\`${type.format(value)}\``} | ${description} |`,
-  );
-  assert.deepEqual(documented, expected);
 });
 
 test('the printed configuration shows every option with its value and source', () => {

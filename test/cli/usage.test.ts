@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
+import { flagName, OPTIONS, SUPPORTED_OPTIONS } from '../../ts/cli/config/options.js';
 import { ADVICE } from '../../ts/cli/error-advice.js';
 import { EXIT, exitCodeOf, renderError } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
@@ -46,6 +47,15 @@ test('--help works at the top level and for every command', async () => {
     assert.equal(result.code, 0, COMMANDS[i]);
     assert.match(result.stdout, new RegExp(`^Usage: eraft ${COMMANDS[i]} `));
   }
+});
+
+test('serve --help lists the supported options first, and all others as advanced', async () => {
+  const { stdout } = await eraft(['serve', '--help']);
+  const [supported = '', ...advanced] = stdout.slice(stdout.indexOf('Supported options:')).split(/^Advanced .*:$/m);
+  const flagsIn = (text: string) => new Set(text.match(/(?<=^ {2})--[a-z-]+/gm));
+  const others = OPTIONS.map(({ name }) => name).filter((name) => !SUPPORTED_OPTIONS.has(name));
+  assert.deepEqual(flagsIn(supported), new Set([...SUPPORTED_OPTIONS].map(flagName)));
+  assert.deepEqual(flagsIn(advanced.join('')), new Set(others.map(flagName)));
 });
 
 test('invalid usage exits with 2, explains the error and prints nothing on standard output', async () => {

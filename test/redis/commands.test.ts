@@ -11,7 +11,6 @@ import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { collectMessages, redisTest, sendInlineCommands } from '../support/redis.js';
 import { COMMANDS } from '../support/redis-commands.js';
-import { readText } from '../support/sources.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenReply = goldenReplies(assertGolden);
@@ -59,27 +58,20 @@ redisTest('commands return the same replies as Redis', async ({ port, store, red
   assert.match(await metrics(), /^eraft_redis_errors_total\S* 7$/m);
 });
 
-redisTest(
-  'every logged command is implemented by the state machine, and every command is documented',
-  async ({ port, redis }) => {
-    // A logged command is one that goes through the Raft log, and has `replicated` set. If the state machine does not
-    // know such a command, or expects other arguments, its error contains "from script", even outside a script. First
-    // check that this wording is still in use.
-    for (const script of ["redis.call('nosuch')", "redis.call('get')"])
-      await assert.rejects(redis.eval(script, 0), /from script/);
-    for (const [name, { arity, replicated }] of Object.entries(COMMANDS)) {
-      assert.match(
-        readText('docs/how-to/develop/redis-clients.md'),
-        new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`),
-      );
-      // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
-      // Redis, the arity includes the name, and a negative arity is a minimum.
-      const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
-      if (replicated !== undefined)
-        assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
-    }
-  },
-);
+redisTest('every logged command is implemented by the state machine', async ({ port, redis }) => {
+  // A logged command is one that goes through the Raft log, and has `replicated` set. If the state machine does not
+  // know such a command, or expects other arguments, its error contains "from script", even outside a script. First
+  // check that this wording is still in use.
+  for (const script of ["redis.call('nosuch')", "redis.call('get')"])
+    await assert.rejects(redis.eval(script, 0), /from script/);
+  for (const [name, { arity, replicated }] of Object.entries(COMMANDS)) {
+    // Call the command with as many dummy arguments as it needs. A subcommand is named `command|subcommand`. As in
+    // Redis, the arity includes the name, and a negative arity is a minimum.
+    const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
+    if (replicated !== undefined)
+      assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
+  }
+});
 
 redisTest('a limit that Redis does not have aborts the whole transaction or script', async ({ redis }) => {
   const [large, longKey] = [Buffer.alloc(LIMITS.valueBytesMax + 1), 'k'.repeat(LIMITS.keyBytesMax + 1)];

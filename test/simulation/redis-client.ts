@@ -107,7 +107,7 @@ function parseReply(input: string, start: number): { reply: RedisReply; end: num
 }
 
 /**
- * Converts an error reply (see docs/how-to/develop/redis-clients.md). One that no fault explains becomes
+ * Converts an error reply (see docs/reference/redis-commands.md). One that no fault explains becomes
  * `ERAFT_BAD_REQUEST`.
  */
 function toError(line: string): EraftError {

@@ -85,7 +85,7 @@ export class RedisWorkload {
   #drawPipeline(): Step[] {
     const prng = this.#prng;
     // A script with undeclared keys is sent alone, because later commands may overtake it (see
-    // docs/how-to/develop/redis-clients.md).
+    // docs/reference/redis-commands.md).
     if (prng.chance(0.02)) {
       const keys = this.#drawKeysToIncrement();
       return [{ commands: [['EVAL', UNDECLARED_KEYS_SCRIPT, '0', ...keys]], keys, isIncrement: true }];

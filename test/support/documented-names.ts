@@ -8,7 +8,7 @@ const PROGRAM = buildProgram(PROCESS_IO, () => undefined);
 
 /** Returns the long options, such as `--json`, that occur in `text`. */
 export function optionsIn(text: string): string[] {
-  return text.match(/(?<![\w-])--[a-z][a-z-]*/g) ?? [];
+  return text.match(/(?<![\w-])--[a-z][a-z\d-]*/g) ?? [];
 }
 
 /** Returns the command that a line such as `npx eraft node list --json` invokes, and the remaining arguments. */

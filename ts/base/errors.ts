@@ -1,4 +1,4 @@
-// All error codes that eraft reports to users. A test checks docs/reference/errors.md against this table.
+// All error codes that eraft reports to users. docs/reference/errors.md is generated from them and their comments.
 
 /**
  * The write outcome that an error code implies. With `varies`, each error carries its own outcome. With `none`, the
@@ -28,102 +28,136 @@ interface ErrorSpec {
 export const ERRORS = {
   // ---- Routing, availability and timing
 
-  /** The request needs the leader, and reached another node. */
+  /**
+   * The request needs the leader, but reached another node. The error's `leader` names the leader, if it is known.
+   * `Client` redirects automatically.
+   */
   ERAFT_NOT_LEADER: { wire: 1, retryable: true, outcome: 'not-applied' },
-  /** No leader or no connection. */
+  /** No leader, or no node at all, could be reached in time. The message says which nodes are missing and why. */
   ERAFT_UNAVAILABLE: { wire: 2, retryable: true, outcome: 'not-applied' },
-  /** The node is too busy, and rejected the request without working on it. */
+  /**
+   * The node rejected the request because it has reached a limit on pending work, because other commands in the same
+   * batch used up the cost budget, or because the leader has no file descriptors left.
+   */
   ERAFT_OVERLOADED: { wire: 3, retryable: true, outcome: 'not-applied' },
-  /** A full disk prevents writes. */
+  /**
+   * The disks of too many nodes are full, or the leader's disk is full and no other node can lead. The message names
+   * the nodes. Reads still work.
+   */
   ERAFT_DISK_FULL: { wire: 4, retryable: true, outcome: 'not-applied' },
-  /** A sent write got no response in time. */
+  /** The write was sent, but no response arrived within `timeoutMs`. */
   ERAFT_TIMEOUT: { wire: 5, retryable: false, outcome: 'unknown' },
-  /** A read got no response in time. */
+  /** The read received no response within `timeoutMs`. */
   ERAFT_READ_TIMEOUT: { wire: 6, retryable: true, outcome: 'none' },
-  /** The leader was lost with the write in its log. */
+  /** The leader was lost while it was handling the write. */
   ERAFT_OUTCOME_UNKNOWN: { wire: 7, retryable: false, outcome: 'unknown' },
-  /** The server has forgotten the client session that deduplicates retries. Read the keys before writing again. */
+  /**
+   * The cluster has evicted the client session that deduplicates retries, because the client was idle for too long or
+   * too many other clients were active.
+   */
   ERAFT_SESSION_EXPIRED: { wire: 8, retryable: false, outcome: 'unknown' },
-  /** An earlier batch of writes from the same client session has not arrived. */
+  /** A write arrived before an earlier write of the same client session. `Client` retries automatically. */
   ERAFT_SEQUENCE_GAP: { wire: 9, retryable: true, outcome: 'not-applied' },
-  /** The point-in-time view from which a scan reads its pages was released. */
+  /**
+   * The point-in-time view that a scan or backup was reading is gone, because it was unused for too long or its node
+   * became unreachable.
+   */
   ERAFT_SNAPSHOT_LOST: { wire: 10, retryable: true, outcome: 'none' },
-  /** The caller's AbortSignal fired. */
+  /** The call was aborted by its `signal`. The error's `name` is `AbortError`, and `cause` is the signal's reason. */
   ERAFT_ABORTED: { wire: 11, retryable: false, outcome: 'varies' },
-  /** The store or client was closed. */
+  /** The store or client was closed before the call completed. */
   ERAFT_CLOSED: { wire: 12, retryable: false, outcome: 'varies' },
-  /** The request was sent to a shard that no longer has its keys; retried internally. */
+  /** A split has moved the keys to another shard. `Client` and `Store` retry automatically. */
   ERAFT_WRONG_SHARD: { wire: 13, retryable: true, outcome: 'not-applied' },
-  /** A watch cannot resume, because the changes after its cursor are no longer retained. */
+  /**
+   * A watch cannot resume, because the changes after its cursor are no longer retained, or because the cursor belongs
+   * to another cluster or is ahead of the store.
+   */
   ERAFT_HISTORY_LOST: { wire: 14, retryable: false, outcome: 'none' },
   /** The lock was not acquired in time. */
   ERAFT_LOCK_TAKEN: { wire: 15, retryable: true, outcome: 'not-applied' },
-  /** A held lock was lost. This is the abort reason of the `Lock.lost` signal. */
+  /** A held lock was released or could not be renewed. This is the abort reason of the `Lock.lost` signal. */
   ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' },
-  /** A cross-shard transaction has locked the key; retried internally. */
+  /** A cross-shard transaction has locked the key. `Client` and `Store` wait and retry automatically. */
   ERAFT_KEY_LOCKED: { wire: 19, retryable: true, outcome: 'not-applied' },
 
   // ---- Invalid requests
 
   /** The key is empty. */
   ERAFT_KEY_EMPTY: { wire: 20, retryable: false, outcome: 'not-applied' },
-  /** The key exceeds `LIMITS.keyBytesMax`. */
+  /** The key exceeds `LIMITS.keyBytesMax`. The error's `bytes` and `bytesMax` give the size and the limit. */
   ERAFT_KEY_TOO_LARGE: { wire: 21, retryable: false, outcome: 'not-applied' },
-  /** The value exceeds `LIMITS.valueBytesMax`. */
+  /** The value exceeds `LIMITS.valueBytesMax`. The error's `bytes` and `bytesMax` give the size and the limit. */
   ERAFT_VALUE_TOO_LARGE: { wire: 22, retryable: false, outcome: 'not-applied' },
-  /** A batch or transaction exceeds a size limit. */
+  /** A batch or transaction has too many commands or too many bytes for one log entry. */
   ERAFT_BATCH_TOO_LARGE: { wire: 23, retryable: false, outcome: 'not-applied' },
   /** A message exceeds the maximum frame size. */
   ERAFT_FRAME_TOO_LARGE: { wire: 24, retryable: false, outcome: 'not-applied' },
-  /** A malformed request. */
+  /** The request is malformed or invalid. */
   ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' },
-  /** Increment of a non-integer. */
+  /** `increment` found a stored value that is not an integer. */
   ERAFT_NOT_A_NUMBER: { wire: 26, retryable: false, outcome: 'not-applied' },
-  /** A result would exceed a limit. */
+  /** The result would be too large, such as a number beyond 2^53 or an appended value over the size limit. */
   ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' },
-  /** No common protocol version or feature level. */
+  /**
+   * This version of eraft does not support the cluster's feature level, or the client and the node have no protocol
+   * version in common.
+   */
   ERAFT_VERSION: { wire: 28, retryable: false, outcome: 'not-applied' },
-  /** The remote node belongs to another cluster. */
+  /**
+   * The node at this address belongs to another cluster. A connected client gets this error after its cluster has been
+   * recreated or restored.
+   */
   ERAFT_WRONG_CLUSTER: { wire: 29, retryable: false, outcome: 'not-applied' },
   /** An administrative change would reduce fault tolerance, and `force` was not set. */
   ERAFT_NEEDS_FORCE: { wire: 73, retryable: false, outcome: 'not-applied' },
 
   // ---- Authentication and authorization
 
-  /** The credentials are missing or invalid. */
+  /** The node could not authenticate the caller: its credentials are missing, wrong, revoked or expired. */
   ERAFT_UNAUTHENTICATED: { wire: 35, retryable: false, outcome: 'not-applied' },
-  /** The user lacks the required permission. */
+  /** The user lacks the permission for this operation, or for another operation in the same batch. */
   ERAFT_FORBIDDEN: { wire: 36, retryable: false, outcome: 'not-applied' },
-  /** Access was revoked, but some nodes have not confirmed it and may still grant it. */
+  /**
+   * Access was revoked or reduced, but the nodes named in the message have not confirmed the change and may still grant
+   * the old access. Do not repeat the change.
+   */
   ERAFT_UNCONFIRMED: { wire: 37, retryable: false, outcome: 'none' },
-  /** A bad certificate, or TLS on only one side. */
+  /**
+   * A certificate is missing, unreadable, expired, from an unknown authority or issued for another identity, or only
+   * one side of the connection uses TLS.
+   */
   ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' },
 
   // ---- The node and its environment
 
-  /** An option or the installation is invalid. */
+  /** An option or the installation is invalid, or two options contradict each other. */
   ERAFT_CONFIG: { wire: 40, retryable: false, outcome: 'none' },
-  /** The data directory is already in use. */
+  /** Another process, or another store in this process, is using the data directory. */
   ERAFT_DATA_LOCKED: { wire: 41, retryable: false, outcome: 'none' },
   /** The data directory belongs to another cluster or node. */
   ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' },
-  /** Stored data is corrupt. */
+  /** The data on disk is corrupt. The message names the file and the position. */
   ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'none' },
-  /** Written by a newer version of eraft. */
+  /** The data was written by a newer version of eraft. */
   ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' },
-  /** An expected store does not exist. */
+  /** The data directory contains no store, although one is required, for example by `mustExist`. */
   ERAFT_DATA_MISSING: { wire: 51, retryable: false, outcome: 'none' },
-  /** A permission, path or device error. */
+  /** A system call failed, for example because of a missing permission, a missing directory or a failing device. */
   ERAFT_IO: { wire: 45, retryable: false, outcome: 'none' },
   /** The address to listen on is already in use. */
   ERAFT_PORT_IN_USE: { wire: 46, retryable: false, outcome: 'none' },
-  /** A node has an empty data directory, but the cluster already knows its node id. */
+  /** The node's data directory was emptied or replaced. The node must not vote without its earlier data. */
   ERAFT_IDENTITY_MISMATCH: { wire: 47, retryable: false, outcome: 'none' },
-  /** Two processes use the same node id. */
+  /** The node is running twice: another process uses a copy of its data directory. */
   ERAFT_DUPLICATE_NODE: { wire: 49, retryable: false, outcome: 'none' },
-  /** The node has failed and serves no requests. */
+  /** The node has stopped serving because of a disk failure or a bug. The message and its log give the cause. */
   ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' },
-  /** A committed entry cannot be applied, even after a restart. */
+  /**
+   * The node cannot apply a committed entry, because a newer version wrote it or because of a bug. This error is the
+   * `cause` of an `ERAFT_FAILED`. A restart does not help, so `eraft serve` keeps running and reports the reason in its
+   * status. For a `ReplicatedStateMachine`, it means that your state machine threw an exception and must be fixed.
+   */
   ERAFT_CANNOT_APPLY: { wire: 50, retryable: false, outcome: 'none' },
 } as const satisfies Record<string, ErrorSpec>;
 

@@ -1,5 +1,4 @@
-// The next step that the CLI suggests for each error code. docs/reference/errors.md must contain the same text; a test
-// compares them.
+// The next step that the CLI suggests for each error code, which docs/reference/errors.md also shows.
 import type { ErrorCode } from '../base/errors.js';
 
 export const ADVICE: Readonly<Record<ErrorCode, string>> = {

@@ -3,7 +3,20 @@ import { EraftError, type ErrorCode } from '../base/errors.js';
 import { ADVICE } from './error-advice.js';
 
 /** The exit codes, which are documented in docs/reference/errors.md. */
-export const EXIT = { ok: 0, failure: 1, usage: 2, environment: 3, notFound: 4, outcomeUnknown: 5 } as const;
+export const EXIT = {
+  /** The command succeeded. */
+  ok: 0,
+  /** The command failed. The message gives the cause. */
+  failure: 1,
+  /** A command, option or value is invalid. Nothing was changed. */
+  usage: 2,
+  /** There is a problem with the data directory, a port, a certificate, a file permission or the version of eraft. */
+  environment: 3,
+  /** The key does not exist (`get`, `touch`), or the condition was not met (`cas`). */
+  notFound: 4,
+  /** The outcome is unknown: a write was sent, and may have been applied. */
+  outcomeUnknown: 5,
+} as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 /** An error in the command line or the configuration, detected before anything was changed. */

@@ -81,7 +81,7 @@ function writeConsistency(
   out.labeled('eraft_shard_disputed', '1 for each shard in which no quorum of replicas agrees', 'gauge', disputed);
   out.gauge(
     'eraft_consistency_checked_timestamp_seconds',
-    'Time since which all replicas of all shards have been compared, or 0 if they never were',
+    'Time of the last consistency check of the least recently checked shard, or 0 if a shard was never checked',
     (checkedAtMs ?? 0) / 1e3,
   );
   out.gauge(
@@ -153,14 +153,14 @@ function writeRequests(out: Exposition, metrics: MetricsSnapshot): void {
   out.counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', metrics.proposedBytes);
   out.counter('eraft_committed_entries_total', 'Log entries committed', metrics.committedEntries);
   out.counter('eraft_applied_entries_total', 'Log entries applied', metrics.appliedEntries);
-  out.counter('eraft_read_batches_total', 'Read batches', metrics.reads);
+  out.counter('eraft_read_batches_total', 'Batches of read requests received', metrics.reads);
   out.counter('eraft_read_keys_total', 'Keys read, excluding scans', metrics.readKeys);
   out.counter(
     'eraft_read_index_rounds_total',
     'ReadIndex rounds that confirmed linearizable reads',
     metrics.readIndexRounds,
   );
-  out.counter('eraft_scan_pages_total', 'Scan pages', metrics.scans);
+  out.counter('eraft_scan_pages_total', 'Scan pages requested', metrics.scans);
   out.counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', metrics.forwarded);
   out.counter(
     'eraft_forwards_received_total',
@@ -257,7 +257,7 @@ function writeServer(out: Exposition, connections: ConnectionStats, http: HttpSt
     'Bytes of WebSocket and HTTP responses that clients have not yet read',
     unreadBytes,
   );
-  out.counter('eraft_http_requests_total', 'HTTP requests', http.requests);
+  out.counter('eraft_http_requests_total', 'HTTP requests received', http.requests);
   out.gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', http.inFlight.value);
 }
 

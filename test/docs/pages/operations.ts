@@ -131,12 +131,16 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine1.run(`${takeSnippet('node remove')} --force`, /^eraft: .*\b2\b/m);
   },
 
-  async 'docs/configuration.md'(sandbox, takeSnippet) {
+  async 'docs/reference/configuration.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     sandbox.writeFile('eraft.toml', takeSnippet('[peers]'));
     await stopAll([
       await machine1.start('eraft serve --config eraft.toml', /"event":"serving","address":"10.0.0.1:2460"/),
     ]);
+  },
+
+  async 'docs/reference/cli.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
     // The startup message mentions the 5 nodes and 8 shards of the page's command.
     await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
     await machine1.retryUntil(READY_CHECK);

@@ -104,7 +104,7 @@ const SETTINGS = {
   ),
 } satisfies Record<string, SettingParser>;
 const SETTINGS_HELP =
-  'replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off';
+  'the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off';
 
 export function addClusterCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = program
@@ -119,7 +119,7 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
       '--redis-port-base <port>',
       'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports',
     )
-    .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
+    .option('--log-level <level>', 'one of debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))

@@ -95,7 +95,7 @@ async function completion(program: Command, shell: keyof typeof SHELLS, io: Io):
 export function addCompletionCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   program
     .command('completion')
-    .addArgument(new Argument('<shell>').choices(Object.keys(SHELLS)))
+    .addArgument(new Argument('<shell>', 'the shell that will load the script').choices(Object.keys(SHELLS)))
     .description('print a shell completion script')
     .action((shell: keyof typeof SHELLS) => run(() => completion(program, shell, io)));
 }

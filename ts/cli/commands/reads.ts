@@ -34,7 +34,7 @@ function addReadFlags(command: Command): Command {
   return addClientFlags(command)
     .option(
       '--consistency <kind>',
-      'linearizable reads the latest data; stale reads the replica on the contacted node',
+      'read consistency: linearizable reads the latest data; stale reads the replica on the contacted node',
       'linearizable',
     )
     .option('--hex', 'print bytes in hexadecimal')

@@ -107,7 +107,7 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('--json', 'print JSON')
     .addHelpText(
       'after',
-      '\nBefore you run this, read "The majority is lost permanently" in docs/how-to/operate/troubleshoot.md.',
+      '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.',
     )
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

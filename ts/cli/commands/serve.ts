@@ -1,7 +1,7 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
-import { flagName, OPTIONS, type OptionGroup } from '../config/options.js';
+import { flagName, OPTION_SECTIONS, type ServeOption } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -13,13 +13,10 @@ interface ServeFlags extends Readonly<Record<string, unknown>> {
   readonly untilInputEnds?: boolean;
 }
 
-const HELP_HEADINGS: Readonly<Record<OptionGroup, string>> = {
-  node: 'Node:',
-  logging: 'Logging:',
-  storage: 'Storage:',
-  replication: 'Replication and limits:',
-  server: 'Server and limits:',
-};
+const HELP_FOOTER = `
+Most deployments need only the supported options. Advanced options may change between releases.
+Each option can also be set by an environment variable (ERAFT_DATA_DIR for --data-dir) or in the
+configuration file (dataDir). See docs/reference/configuration.md for all options.`;
 
 async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
   const file = flags.config ?? io.environment.ERAFT_CONFIG;
@@ -36,6 +33,17 @@ async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
   return runNode(config, warnings, flags.untilInputEnds === true ? io.stdin : undefined);
 }
 
+function flagOf({ name, type, description, default: defaultValue }: ServeOption): Flag {
+  const helpText = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
+  const flag = new Flag(
+    `${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`,
+    helpText,
+  );
+  if (type.repeatable === true)
+    flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));
+  return flag;
+}
+
 export function addServeCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = program
     .command('serve')
@@ -46,19 +54,9 @@ export function addServeCommand(program: Command, io: Io, run: (action: CommandA
     .addOption(
       new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp(),
     );
-  for (const { name, type, description, group, default: defaultValue } of OPTIONS) {
-    const helpText = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
-    const flag = new Flag(
-      `${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`,
-      helpText,
-    );
-    if (type.repeatable === true)
-      flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));
-    command.addOption(flag.helpGroup(HELP_HEADINGS[group]));
+  for (const { title, options } of OPTION_SECTIONS) {
+    for (const option of options) command.addOption(flagOf(option).helpGroup(`${title}:`));
   }
-  command.addHelpText(
-    'after',
-    '\nEach option can also be set by an environment variable (--data-dir: ERAFT_DATA_DIR) or in the configuration file (dataDir). See docs/reference/configuration.md.',
-  );
+  command.addHelpText('after', HELP_FOOTER);
   command.action((flags: ServeFlags) => run(() => serve(flags, io)));
 }

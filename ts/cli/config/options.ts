@@ -1,6 +1,6 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
-// configuration file key (`dataDir`) are derived from each name. A test checks docs/reference/configuration.md against
-// this table.
+// configuration file key (`dataDir`) are derived from each name. docs/reference/configuration.md is generated from this
+// table.
 //
 // Terms in the descriptions:
 // - A shard is a key range with its own Raft group. The store is the RocksDB database to which entries are applied.
@@ -25,7 +25,8 @@ import {
   text,
 } from './option-types.js';
 
-export type OptionGroup = 'node' | 'logging' | 'storage' | 'replication' | 'server';
+const GROUPS = ['node', 'logging', 'storage', 'replication', 'server'] as const;
+type OptionGroup = (typeof GROUPS)[number];
 
 export interface ServeOption {
   readonly name: string;
@@ -124,7 +125,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'usersMaxAgeMs',
     milliseconds,
     undefined,
-    'With `auth`, users get only stale reads from a node whose user table no quorum has confirmed for this long. At least 5000. Default: no limit.',
+    'With `auth`, a node that has not confirmed its user table with a quorum for this long allows users only stale reads. At least 5000. Default: no limit.',
   ),
   defineOption(
     'node',
@@ -378,9 +379,13 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption(
     'autopilotDelayMs',
     integer(-1, '<ms>'),
-    'A learner must be healthy and caught up for this long before it takes over the vote of another node. -1 disables that, and the removal of learners that never caught up. Use the same value on all nodes.',
+    'A learner must be healthy and caught up for this long before it takes over the vote of another node. -1 disables both this promotion and the removal of learners that never caught up. Use the same value on all nodes.',
   ),
-  replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
+  replicationOption(
+    'splitAfterMs',
+    milliseconds,
+    'A shard splits when its load has exceeded the cluster setting `split-load` for this long.',
+  ),
   replicationOption(
     'checkIntervalMs',
     integer(0, '<ms>'),
@@ -460,6 +465,41 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, a connection of the user that uses the most is closed.',
   ),
   serverOption('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
+];
+
+/** The options that most deployments need. All others are advanced, and may change between releases. */
+export const SUPPORTED_OPTIONS: ReadonlySet<string> = new Set([
+  'id',
+  'dataDir',
+  'mustExist',
+  'peers',
+  'join',
+  'clusterName',
+  'auth',
+  'rootTokenFile',
+  'listen',
+  'peerListen',
+  'advertise',
+  'redisListen',
+  'label',
+  'insecure',
+  'tlsCa',
+  'tlsCert',
+  'tlsKey',
+  'tlsOptional',
+  'tlsRequireClientCert',
+  'logLevel',
+  'logFormat',
+  'cacheBytes',
+]);
+
+/** The sections in which `--help` and the reference list the options: first the supported ones, then each group. */
+export const OPTION_SECTIONS = [
+  { title: 'Supported options', options: OPTIONS.filter(({ name }) => SUPPORTED_OPTIONS.has(name)) },
+  ...GROUPS.map((group) => ({
+    title: `Advanced ${group} options`,
+    options: OPTIONS.filter((option) => option.group === group && !SUPPORTED_OPTIONS.has(option.name)),
+  })),
 ];
 
 /** Converts an option name such as `dataDir` to its flag, `--data-dir`. */

@@ -183,7 +183,7 @@ function rejectUnknownCommand(name: string, args: Args): never {
   if (name !== first)
     return args.length === 1
       ? throwWrongArity(first)
-      : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/how-to/develop/redis-clients.md.`);
+      : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/reference/redis-commands.md.`);
   const quotedArgs = args.slice(1, 8).map((arg) => `${quoted(arg)} `);
   return throwRedisError(
     `ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`,
