@@ -1,4 +1,4 @@
-# The build context is a directory that contains eraft's npm packages for Linux. See docs/how-to/deploy/production-checklist.md.
+# The build context is a directory that contains eraft's npm packages for Linux. See docs/how-to/deploy/docker.md.
 # The base image must use glibc, so Alpine does not work.
 ARG BASE=node:22-bookworm-slim
 

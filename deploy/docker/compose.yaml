@@ -1,4 +1,5 @@
-# Three nodes with TLS and access control. Requires an eraft-certs directory next to this file. See docs/how-to/deploy/production-checklist.md.
+# Three nodes with TLS and access control. Requires an eraft-certs directory next to this file.
+# See docs/how-to/deploy/docker.md.
 name: eraft
 
 x-node: &node

@@ -1,5 +1,5 @@
 # Three nodes with TLS and access control, for Kubernetes 1.31 or newer. Requires a Secret named "eraft". See
-# docs/how-to/deploy/production-checklist.md.
+# docs/how-to/deploy/kubernetes.md.
 
 # Each pod has its own configuration file, because a pod that loses its volume must rejoin under a new node id.
 apiVersion: v1

@@ -1,4 +1,5 @@
-# Scrapes a cluster that uses TLS and access control. Paths are relative to this file. See docs/how-to/deploy/monitor.md.
+# Scrapes a cluster that uses TLS and access control. Paths are relative to this file.
+# See docs/how-to/deploy/monitor.md.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -88,6 +88,16 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (unit) => readText(`deploy/systemd/${unit}.service`),
   },
   {
+    pattern: /^journalctl -u (\w+)$/,
+    reason: 'it needs systemd as the init process',
+    check: (unit) => readText(`deploy/systemd/${unit}.service`),
+  },
+  {
+    pattern: /^npm install (?:-g )?\.\/\*\.tgz$/,
+    reason: 'it needs a registry; test/package installs the packed files',
+    check: () => assertHasScript('pack:all'),
+  },
+  {
     pattern: /^docker build -t (\S+) -f (\S+) build\/packages$/,
     reason: NEEDS_CONTAINERS,
     check(image, file) {

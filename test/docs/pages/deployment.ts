@@ -5,6 +5,7 @@ import type { DocTests } from './doc-test.js';
 import { testDocker } from './docker.js';
 import { testKubernetes } from './kubernetes.js';
 import { testPrometheus } from './prometheus.js';
+import { testCertificates, testSecureCluster, testUsers } from './secure-cluster.js';
 import { testSystemd } from './systemd.js';
 
 const TRACING_SETUP = `
@@ -12,13 +13,14 @@ const TRACING_SETUP = `
   new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(new ConsoleSpanExporter())] }).register();`;
 
 export const DEPLOYMENT_DOC_TESTS: DocTests = {
-  async 'docs/deployment.md'(sandbox, takeSnippet) {
-    await testSystemd(sandbox, takeSnippet);
-    await testDocker(sandbox, takeSnippet);
-    await testKubernetes(sandbox, takeSnippet);
-  },
+  'docs/how-to/deploy/secure-cluster.md': testSecureCluster,
+  'docs/how-to/deploy/certificates.md': testCertificates,
+  'docs/how-to/deploy/users.md': testUsers,
+  'docs/how-to/deploy/systemd.md': testSystemd,
+  'docs/how-to/deploy/docker.md': testDocker,
+  'docs/how-to/deploy/kubernetes.md': testKubernetes,
 
-  async 'docs/monitoring.md'(sandbox, takeSnippet) {
+  async 'docs/how-to/deploy/monitor.md'(sandbox, takeSnippet) {
     await testPrometheus(sandbox, takeSnippet);
     sandbox.writeFile('tracing.mjs', TRACING_SETUP + takeSnippet('instrument()'));
     const machine = await sandbox.addMachine(4);

@@ -143,7 +143,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     );
   },
 
-  async 'docs/http.md'(sandbox, takeSnippet) {
+  async 'docs/reference/http.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.start('eraft cluster');
     await machine1.run(takeSnippet('-X PUT'), /^{"revision":\d+}/);

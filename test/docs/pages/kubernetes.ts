@@ -1,5 +1,5 @@
-// Tests deploy/kubernetes with the commands of docs/deployment.md. A sandbox machine emulates each pod, with its
-// environment, mounts, arguments and probes.
+// Tests deploy/kubernetes with the commands of docs/how-to/deploy/kubernetes.md. A sandbox machine emulates each pod,
+// with its environment, mounts, arguments and probes.
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
 import { readText } from '../../support/sources.js';
@@ -63,7 +63,7 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   // The administrator's machine is 10.0.0.29. The pods start at 10.0.0.21.
   const operator = await addDeployMachine(sandbox, 'kubernetes', 29, hostsEntries);
   await operator.run(`${takeSnippet('cert init eraft-{')} && ${takeSnippet('openssl')}`);
-  const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/deployment.md')) ?? [];
+  const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/how-to/deploy/kubernetes.md')) ?? [];
   const deployed: DeployedNode[] = [];
   for (const [i, pod] of pods.entries()) {
     const machine = await addDeployMachine(sandbox, 'kubernetes', 21 + i, hostsEntries);
