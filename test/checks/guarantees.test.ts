@@ -1,4 +1,4 @@
-// docs/guarantees.md cites tests for each guarantee. This file checks that those tests exist under the cited names.
+// docs/internals/testing.md cites tests for each guarantee. This file checks that those tests exist.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,11 +11,12 @@ interface TestReference {
   readonly name: string;
 }
 
-/** Returns the rows of all tables, each with its guarantee and the tests that it cites. */
+/** Returns the rows of the table, each with its guarantee and the tests that it cites. */
 function guaranteeRows(): { readonly guarantee: string; readonly tests: readonly TestReference[] }[] {
-  const lines = readText('docs/guarantees.md').split('\n');
-  // Skips the header rows, which begin with "Promise" or "Fault".
-  const cells = lines.filter((line) => /^\| (?!Promise|Fault)/.test(line)).map((line) => line.split('|').slice(1, -1));
+  const [, section = ''] = readText('docs/internals/testing.md').split('## Guarantees and their tests');
+  const lines = section.split('\n');
+  // Skips the header row.
+  const cells = lines.filter((line) => /^\| (?!Guarantee)/.test(line)).map((line) => line.split('|').slice(1, -1));
   return cells.map((row) => ({
     guarantee: row[0]?.trim() ?? '',
     tests: (row.at(-1) ?? '').split(';').map((text) => {
@@ -26,7 +27,7 @@ function guaranteeRows(): { readonly guarantee: string; readonly tests: readonly
   }));
 }
 
-test('every test that docs/guarantees.md cites exists', () => {
+test('every test that docs/internals/testing.md cites exists', () => {
   const table = guaranteeRows();
   assert.ok(table.length > 30, `${table.length} rows`);
   for (const { guarantee, tests } of table) {
