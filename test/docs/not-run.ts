@@ -54,6 +54,11 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: assertHasScript,
   },
   {
+    pattern: /^npm (?:run )?(fix|test:rust|test:integration|test:mutants|test(?= -- ))(?: -- .*)?$/,
+    reason: 'it changes the source or runs other tests',
+    check: assertHasScript,
+  },
+  {
     pattern: /^npm run (test:fuzz)(?: -- .*)?$/,
     reason: 'it rebuilds the checkout under test and runs for minutes; test/fuzz runs the same fuzzers briefly',
     check: assertHasScript,
