@@ -35,7 +35,7 @@ const CALLERS = 8;
 const APPENDED_VALUE_BYTES = 900_000;
 const RANGE_KEYS = 20_000;
 
-/** The memory limit per node that docs/how-to/operate/troubleshoot.md promises under load. */
+/** The memory limit per node that docs/how-to/deploy/production-checklist.md promises under load. */
 const MEMORY_MIB_MAX = 600;
 /** The highest acceptable factor by which the attack may raise the p99 latency. */
 const SLOWDOWN_MAX = 20;

@@ -162,7 +162,7 @@ export class Store extends KeyValueClient {
 
   /**
    * Unsafe recovery: turns the data directory of one stopped node into a new single-node cluster. Use it only after a
-   * majority of the voters was lost permanently, and read docs/how-to/operate/troubleshoot.md first.
+   * majority of the voters was lost permanently, and read docs/how-to/operate/quorum-loss.md first.
    *
    * The new cluster contains everything in the directory, including writes that were never acknowledged. Acknowledged
    * writes that had not reached this node are lost. Afterwards, open the directory as before and let other nodes join

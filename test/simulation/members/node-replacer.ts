@@ -1,4 +1,4 @@
-// Simulates an administrator who replaces nodes whose disks were wiped, following docs/how-to/operate/troubleshoot.md.
+// Simulates an administrator who replaces nodes whose disks were wiped, following docs/how-to/operate/replace-node.md.
 // A new node joins, and `eraft node replace` moves the lost node's shards away and makes the new node a voter in its
 // place.
 import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';

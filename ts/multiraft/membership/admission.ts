@@ -297,7 +297,7 @@ export class Admission {
   // Why:     the members keep dialling it, and their hellos name the directory id that they expect. The node waits
   //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
   // Assumes: a member can reach it in that time. Otherwise it looks like a new node, and only the `mustExist` option,
-  //          which refuses an empty directory, protects it (docs/how-to/operate/troubleshoot.md).
+  //          which refuses an empty directory, protects it (docs/how-to/operate/add-remove-nodes.md).
   // Tested:  test/kv/membership-races.test.ts
   /**
    * True if this node is about to bootstrap a single-node cluster, but may be a wiped member of a larger one. That is
@@ -515,7 +515,7 @@ export class Admission {
   // Why:     a process stops participating for as long as a peer reports that the other process is connected there.
   // Assumes: the reporting peer has completed the handshake, or else any process at its address could disable this
   //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
-  //          never be run (docs/how-to/operate/troubleshoot.md).
+  //          never be run (docs/how-to/operate/backup.md).
   // Tested:  test/kv/duplicate-node.test.ts
   #updateDuplicateNodeState(): void {
     const { duplicateNodeWarning } = this.#peerTable;
