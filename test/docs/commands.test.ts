@@ -9,14 +9,12 @@ import { NOT_RUN } from './not-run.js';
 import { DEPLOYMENT_DOC_TESTS } from './pages/deployment.js';
 import { DEVELOPMENT_DOC_TESTS } from './pages/development.js';
 import { OPERATIONS_DOC_TESTS } from './pages/operations.js';
-import { PRODUCTION_SETUP_DOC_TESTS } from './pages/production-setup.js';
 import { Sandbox } from './sandbox.js';
 import { PAGES, type Snippet, snippetsOf } from './snippets.js';
 
 const DOC_TESTS = {
   ...DEVELOPMENT_DOC_TESTS,
   ...DEPLOYMENT_DOC_TESTS,
-  ...PRODUCTION_SETUP_DOC_TESTS,
   ...OPERATIONS_DOC_TESTS,
 };
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));

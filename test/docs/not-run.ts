@@ -87,7 +87,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     },
   },
   {
-    pattern: /^systemctl (?:restart|enable --now) (\w+)$/,
+    pattern: /^systemctl (?:start|stop|restart|enable --now) (\w+)$/,
     reason: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
     // `readText` throws if the unit file does not exist.
     check: (unit) => readText(`deploy/systemd/${unit}.service`),

@@ -2,133 +2,175 @@
 // Machine n has the address 10.0.0.n.
 //
 // `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
-// its page. The regular expression after a command is the output that the command must print. `forMachine(n, command)`
-// rewrites the node id and addresses in a command for machine n.
-import type { Machine, Sandbox } from '../sandbox.js';
-import {
-  type DocTests,
-  forMachine,
-  PEER_LIST,
-  READY_CHECK,
-  startOnEach,
-  stopAll,
-  type TakeSnippet,
-  votersPattern,
-} from './doc-test.js';
+// its page. The regular expression after a command is the output that the command must print.
+import assert from 'node:assert/strict';
+import type { Sandbox } from '../sandbox.js';
+import { type DocTests, READY_CHECK, stopAll, type TakeSnippet, votersPattern } from './doc-test.js';
+import { CONFIG_FILE, OperatedCluster } from './operated-cluster.js';
 
-const SERVE_COMMAND = `eraft serve --id 1 --data-dir /var/lib/eraft --listen 10.0.0.1:2460 --insecure --peers ${PEER_LIST}`;
+async function testBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const cluster = await OperatedCluster.deploy(sandbox);
+  const { workstation } = cluster;
+  await workstation.run(['cd ~/eraft-admin', 'export', 'export'].map(takeSnippet).join(' && '));
+  await workstation.run(takeSnippet('eraft backup'), /verified$/m);
+  const inNewTerminal = 'env -u ERAFT_ENDPOINTS -u ERAFT_TLS_CA -u ERAFT_TOKEN_FILE';
+  await workstation.run(`${inNewTerminal} ${takeSnippet('./trial')}`);
+  const trial = await workstation.start(`${inNewTerminal} ${takeSnippet('eraft serve')}`);
+  await workstation.run(`${inNewTerminal} ${takeSnippet('eraft scan')}`, /hello/);
+  await trial.stop();
 
-async function testHealthAndBackup(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
-  const server = await machine1.start(takeSnippet('--label'));
-  await machine1.run('eraft put greeting hello');
-  await machine1.run(takeSnippet('eraft status'), /leader/);
-  await machine1.run(takeSnippet('/ready'));
-  await machine1.run(takeSnippet('/health'));
-  await machine1.run(takeSnippet('/metrics'), /^eraft_/m);
-  await machine1.run(takeSnippet('backup all.snap'));
-  await machine1.run(takeSnippet('inspect all.snap'));
-  await machine1.run(`${takeSnippet('backup -')} >piped.snap && eraft inspect piped.snap`);
-  await machine1.run(takeSnippet('/var/lib/new'));
-  await server.stop();
+  await workstation.run(takeSnippet('eraft inspect'));
+  const copyCommand = takeSnippet('scp');
+  const restoreCommands = ['install -d', 'find', 'install -m', 'runuser'].map(takeSnippet).join(' && ');
+  const restore = async (...ids: number[]): Promise<void> => {
+    await workstation.run('eraft put shop/greeting wrong');
+    await workstation.run(copyCommand.replace('10.0.0.3', `10.0.0.${ids[2]}`));
+    await cluster.stop('TERM', ...ids);
+    for (const id of ids) await cluster.machine(id).run(restoreCommands);
+    await cluster.start(...ids);
+    await cluster.waitForVoters(3);
+    await cluster.assertDataIntact();
+  };
+  await restore(1, 2, 3);
+  await workstation.run(takeSnippet('node list'), votersPattern(3));
+  await workstation.run(takeSnippet('eraft scan'), /hello/);
+  await workstation.run(takeSnippet('user list'), /shop/);
+
+  // Restore again after a node was replaced, which requires the page's configuration change.
+  await cluster.join(4);
+  await workstation.run('eraft node replace 3 4');
+  await cluster.stop('KILL', 3);
+  const editConfig = `sed -i '/^join/d; /^\\[peers/,$d' ${CONFIG_FILE} && echo '${takeSnippet('[peers]')}' >> ${CONFIG_FILE}`;
+  for (const id of [1, 2, 4]) await cluster.machine(id).run(editConfig);
+  await restore(1, 2, 4);
 }
 
-async function testShardCommands(machine1: Machine, takeSnippet: TakeSnippet): Promise<void> {
-  // Five nodes vote here, so the first split reduces the number of replicas.
-  await machine1.run(takeSnippet('shard split').replace('shard split', 'shard split --force'));
-  await machine1.run(takeSnippet('shard list'), /user\/m/);
-  await machine1.run(takeSnippet('eraft status'), /shards/);
-  // The page's commands name shard 3. Look up the real id, because ids may have gaps: a retried split request allocates
-  // another one.
-  const secondShardId = `$(eraft shard list --json | jq '.shards[1].id')`;
-  for (const subcommand of ['shard move', 'shard lead', 'shard release'])
-    await machine1.run(takeSnippet(subcommand).replace(`${subcommand} 3`, () => `${subcommand} ${secondShardId}`));
-  await machine1.run(takeSnippet('set replicas'));
-  await machine1.run(takeSnippet('--at'));
-  // Both commands print the split limits. The load limit, a rate ("/s"), disappears when the second turns it off.
-  await machine1.run(takeSnippet('set split-size'), /2\.0 GiB.*\/s\b/);
-  await machine1.run(takeSnippet('set split-load'), /^(?!.*\/s\b).*2\.0 GiB/s);
-  // Both shards end up with five replicas.
-  await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
-}
+async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const cluster = await OperatedCluster.deploy(sandbox);
+  const { workstation } = cluster;
+  await workstation.run(['cd ~/eraft-admin', 'export', 'export'].map(takeSnippet).join(' && '));
+  await cluster.stop('KILL', 3);
+  await workstation.retryUntil(takeSnippet('node list'), /^3 +voter +NO/m);
+  const machine = await cluster.addMachine(4);
+  const copyCommands = ['cert node', 'ssh', 'scp'].map(takeSnippet).join(' && ');
+  const installCommands = ['cd ~', '-m 700', '-m 750', 'ca.crt', '4.crt', '4.key', '.service', 'echo', 'eraft.toml']
+    .map(takeSnippet)
+    .join(' && ');
+  await workstation.run(copyCommands);
+  await machine.run(installCommands);
+  await cluster.start(4);
+  await machine.run(`${takeSnippet('sed')} && cat ${CONFIG_FILE}`, /mustExist = true/);
+  await machine.run(takeSnippet('rm -r'));
+  await workstation.run(takeSnippet('node replace'), /^4 +voter/m);
+  await workstation.run(takeSnippet('eraft check'), /3 replicas/);
+  await cluster.stop('TERM', 4);
+  await cluster.start(4);
 
-/** Runs the whole page on one cluster, and checks that the key written first survives every step. */
-async function testOperationsPage(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
-  const machines = await sandbox.addThreeMachines();
-  const [machine1, machine2, machine3] = machines;
-  await testHealthAndBackup(machine1, takeSnippet);
-  const restoreCommand = takeSnippet('restore all.snap');
-  await Promise.all(machines.map((machine, i) => machine.run(forMachine(i + 1, restoreCommand))));
-  const servers = await startOnEach(machines, SERVE_COMMAND);
-  // Below, `/^2 \*/` matches a node list in which node 2 is marked as the leader.
-  await machine1.run(takeSnippet('export ERAFT_ENDPOINTS'));
-  await machine1.retryUntil('eraft get greeting', /^hello/);
-  await machine1.run(takeSnippet('node lead'), /^2 \*/m);
-
-  // Kill node 3, and replace it with node 4.
-  await servers.pop()?.stop('KILL');
-  const joinCommand = takeSnippet('--listen 10.0.0.4');
-  servers.push(await (await sandbox.addMachine(4)).start(joinCommand));
-  await machine1.run(takeSnippet('node list'), /^4 +learner/m);
-  await machine1.run(takeSnippet('node replace'), /^4 +voter/m);
-  for (const n of [5, 6]) servers.push(await (await sandbox.addMachine(n)).start(forMachine(n, joinCommand)));
-  await machine1.run(takeSnippet('node voters'));
-  await machine1.retryUntil('eraft node list', votersPattern(5));
-  await testShardCommands(machine1, takeSnippet);
-  await machine1.run('eraft node voters 3');
-  await machine1.run(takeSnippet('node remove 5'));
-
-  await stopAll(servers);
-  await machine1.run(takeSnippet('--dry-run'), /\/var\/lib\/eraft.*\b[0-9a-f]{32}\b/s);
-  // `eraft recover` asks for confirmation, so script(1) runs it in a pseudo-terminal.
-  sandbox.writeFile('recover.sh', takeSnippet('eraft recover'));
-  await machine1.run(
-    `echo yes | script -qec 'bash recover.sh' /dev/null`,
-    /\/var\/lib\/eraft\b.*\byes\b.*\/var\/lib\/eraft\/before-recovery/s,
-  );
-  await machine1.start(SERVE_COMMAND);
-  const rejoinCommand = takeSnippet('--listen 10.0.0.2');
-  for (const [i, machine] of [machine2, machine3].entries()) {
-    await machine.run('rm -r /var/lib/eraft');
-    await machine.start(forMachine(i + 2, rejoinCommand));
-  }
-  await machine1.retryUntil('eraft node list', votersPattern(3));
-  await machine1.run('eraft get greeting', /^hello/);
+  // Reuse the machine of node 4 for node 5.
+  const forNode5 = (commands: string) => commands.replaceAll(/(node[ -]|id = )4/g, (_, prefix) => `${prefix}5`);
+  await cluster.stop('TERM', 4);
+  await machine.run(['install -d', 'find'].map(takeSnippet).join(' && '));
+  await workstation.run(forNode5(copyCommands));
+  await machine.run(forNode5(installCommands));
+  await cluster.start(4);
+  await workstation.run('eraft node replace 4 5', votersPattern(3));
+  await cluster.assertDataIntact();
 }
 
 export const OPERATIONS_DOC_TESTS: DocTests = {
-  'docs/operations.md': testOperationsPage,
+  'docs/how-to/operate/backup.md': testBackup,
+  'docs/how-to/operate/replace-node.md': testReplaceNode,
 
-  async 'docs/recipes.md'(sandbox, takeSnippet) {
-    const machines = await sandbox.addThreeMachines();
-    const [machine1, machine2] = machines;
-    const servers = await startOnEach(machines, SERVE_COMMAND);
-    await machine1.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
-    await machine1.retryUntil('eraft put greeting moved');
-    await machine1.run(takeSnippet('eraft backup'));
-    await machine1.run(takeSnippet('eraft restore'));
-    servers.push(await machine1.start(takeSnippet('./trial')));
-    await machine1.run(takeSnippet('eraft scan'), /greeting\s+moved/);
-    await machine1.run(takeSnippet('eraft status'), /commit.*applied/);
-    await stopAll(servers);
-    for (const [i, machine] of machines.entries())
-      await machine.run(`ip address flush dev eth0 && ip address add 10.1.0.${i + 1}/8 dev eth0`);
-    await startOnEach(machines, takeSnippet('--listen 10.1.0.1'));
-    await machine1.retryUntil('curl 10.1.0.3:2460/v1/kv/greeting', /^moved/);
-
-    const embedded = `import { Store } from 'eraft'; await (await Store.open({ dir: './data' })).put('was', 'embedded');`;
-    await machine2.run(sandbox.programCommand(embedded));
-    await machine2.start(takeSnippet('--data-dir ./data'));
-    await machine2.run(sandbox.programCommand(takeSnippet('Client.connect')));
-    await machine2.run('eraft scan', /hello.*embedded/s);
+  async 'docs/how-to/operate/add-remove-nodes.md'(sandbox, takeSnippet) {
+    const cluster = await OperatedCluster.deploy(sandbox);
+    await cluster.workstation.run('eraft shard split m');
+    await cluster.join(4, 5);
+    await cluster.workstation.run(takeSnippet('voters 5'));
+    await cluster.waitForVoters(5);
+    for (const fragment of ['voters 3', 'remove 5', 'remove 4']) await cluster.workstation.run(takeSnippet(fragment));
+    await cluster.workstation.run('eraft node list | grep -c 2470', /^3$/m);
+    await cluster.assertDataIntact();
   },
 
-  async 'docs/upgrades.md'(sandbox, takeSnippet) {
-    const machine1 = await sandbox.addMachine();
-    await machine1.start('eraft cluster');
-    await machine1.run(takeSnippet('eraft backup'));
-    await machine1.run(takeSnippet('node lead'), /^2 \*/m);
-    // The page removes a node that is switched off, but this one runs. The command warns about the even number of voters.
-    await machine1.run(`${takeSnippet('node remove')} --force`, /^eraft: .*\b2\b/m);
+  async 'docs/how-to/operate/shards.md'(sandbox, takeSnippet) {
+    const cluster = await OperatedCluster.deploy(sandbox);
+    const { workstation } = cluster;
+    await cluster.join(4, 5);
+    await workstation.run(takeSnippet('shard split'));
+    await workstation.run(takeSnippet('shard list'), /user\/m/);
+    // The page names shard 3. Look up the real id, because a retried split request allocates another one.
+    const secondShardId = `$(eraft shard list --json | jq '.shards[1].id')`;
+    for (const subcommand of ['shard move', 'shard lead', 'shard release'])
+      await workstation.run(takeSnippet(subcommand).replace(`${subcommand} 3`, () => `${subcommand} ${secondShardId}`));
+    await workstation.run(takeSnippet('set replicas'));
+    // Both commands print the split limits. The load limit, a rate ("/s"), disappears when the second turns it off.
+    await workstation.run(takeSnippet('set split-size'), /2\.0 GiB.*\/s\b/);
+    await workstation.run(takeSnippet('set split-load'), /^(?!.*\/s\b).*2\.0 GiB/s);
+    await workstation.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[5,5\]/);
+    await cluster.assertDataIntact();
+  },
+
+  async 'docs/how-to/operate/upgrade.md'(sandbox, takeSnippet) {
+    const { workstation } = await OperatedCluster.deploy(sandbox);
+    await workstation.run(takeSnippet('eraft status'), /applied/);
+    await workstation.run(takeSnippet('node lead'), /^2 \*/m);
+    await workstation.run(takeSnippet('eraft backup'));
+  },
+
+  async 'docs/how-to/operate/change-addresses.md'(sandbox, takeSnippet) {
+    const cluster = await OperatedCluster.deploy(sandbox);
+    const copyCommands = ['cert node', 'scp'].map(takeSnippet).join(' && ');
+    const installCommands = ['install', 'sed'].map(takeSnippet).join(' && ');
+    const move = async (id: number): Promise<void> => {
+      const forNode = (commands: string) => commands.replaceAll(/(?<=node[ -]|\.0\\?\.)1/g, String(id));
+      await cluster.workstation.run(forNode(copyCommands));
+      await cluster.machine(id).run(`ip address flush dev eth0 && ip address add 10.1.0.${id}/8 dev eth0`);
+      await cluster.machine(id).run(forNode(installCommands));
+    };
+    await move(1);
+    await cluster.stop('TERM', 1);
+    await cluster.start(1);
+    await cluster.workstation.retryUntil('eraft node list', /yes +10\.1\.0\.1:2460/);
+
+    // Move the remaining nodes at once.
+    await cluster.stop('TERM', 1, 2, 3);
+    for (const id of [2, 3]) await move(id);
+    for (const id of [1, 2, 3]) await cluster.machine(id).run(`sed -i 's/"10.0/"10.1/' ${CONFIG_FILE}`);
+    await cluster.start(1, 2, 3);
+    await cluster.workstation.run('export ERAFT_ENDPOINTS=10.1.0.3:2460');
+    await cluster.waitForVoters(3);
+    await cluster.assertDataIntact();
+  },
+
+  async 'docs/how-to/operate/quorum-loss.md'(sandbox, takeSnippet) {
+    const cluster = await OperatedCluster.deploy(sandbox);
+    await cluster.workstation.run('eraft shard split m');
+    await cluster.workstation.retryUntil('eraft check');
+    await cluster.stop('KILL', 2, 3);
+    await cluster.stop('TERM', 1);
+    await cluster.machine(1).run(takeSnippet('--dry-run'), /last term.*last index/s);
+    // `eraft recover` asks for confirmation, so script(1) runs it in a pseudo-terminal.
+    const recoverCommand = `echo yes | SHELL=$BASH script -qec '${takeSnippet('eraft recover')}' /dev/null`;
+    await cluster.machine(1).run(recoverCommand, /\/var\/lib\/eraft\/before-recovery/);
+    await cluster.start(1);
+    await cluster.workstation.run(takeSnippet('node list'), votersPattern(1));
+    await cluster.workstation.run(takeSnippet('eraft scan'), /hello/);
+    await cluster.join(4, 5);
+    await cluster.waitForVoters(3);
+    await cluster.assertDataIntact();
+  },
+
+  async 'docs/how-to/operate/consistency-check.md'(sandbox, takeSnippet) {
+    const { workstation } = await OperatedCluster.deploy(sandbox);
+    await workstation.run(takeSnippet('eraft check'), /shard 1: consistent \(3 replicas/);
+  },
+
+  async 'docs/how-to/operate/troubleshoot.md'(sandbox, takeSnippet) {
+    const cluster = await OperatedCluster.deploy(sandbox);
+    await cluster.workstation.run(takeSnippet('eraft status'), /leader/);
+    await cluster.workstation.run(takeSnippet('eraft snapshot'), /node 3: snapshot at/);
+    await cluster.stop('KILL', 3);
+    await cluster.workstation.retryUntil(`! ${takeSnippet('eraft doctor')}`, /Node 3 is unreachable/);
   },
 
   async 'docs/reference/configuration.md'(sandbox, takeSnippet) {
@@ -149,5 +191,17 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine1.run('curl 127.0.0.1:2460/v1/kv/note', /^--json$/);
     await machine1.run('curl -X PUT --data odd 127.0.0.1:2460/v1/kv/-k');
     await machine1.run(takeSnippet('eraft get'), /^odd/);
+  },
+
+  async 'docs/reference/doctor.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
+    await machine1.retryUntil(READY_CHECK);
+    // The command may fail: its warnings depend on this machine's disk and resource limits.
+    assert.match((await machine1.tryRun(takeSnippet('eraft doctor'))).output, /disks.*clocks/s);
+    const { code, output } = await machine1.tryRun(takeSnippet('--json'));
+    assert.equal(code, JSON.parse(output).state === 'ok' ? 0 : 1);
+    // The code of the finding that a one-node cluster always gets.
+    assert.match(output, /few-voters/);
   },
 };

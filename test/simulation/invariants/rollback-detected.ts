@@ -17,8 +17,7 @@ const BINDING_MESSAGES: ReadonlySet<string> = new Set([
  * has detected the rollback. Each time a node starts, it stores a new random id, its *incarnation*, in the directory.
  * Detection is possible because all peers remember an incarnation that the old copy lacks.
  *
- * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/how-to/operate/backup.md, "Backup
- * and restore".
+ * Source: the safety argument in ts/multiraft/membership/incarnations.ts; docs/how-to/operate/backup.md.
  */
 export class RollbackDetected implements Invariant {
   readonly #context: GroupContext;

@@ -105,9 +105,6 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('-y, --yes', 'do not prompt for confirmation')
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
-    .addHelpText(
-      'after',
-      '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.',
-    )
+    .addHelpText('after', '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.')
     .action((flags: RecoverFlags) => run(() => recover(flags, io)));
 }

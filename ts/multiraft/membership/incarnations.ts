@@ -47,8 +47,7 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 //          directory id.
 // Tested:  test/multiraft/incarnations.test.ts, test/embed/data-dir.test.ts, and the simulator's rollback faults
 //
-// A rollback is not detected in the following cases, so copies must never be used
-// (docs/how-to/operate/backup.md):
+// A rollback is not detected in the following cases, so copies must never be used (docs/how-to/operate/backup.md):
 // - All peers that saw a later incarnation are down, or there are none.
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
 //   durable-position.ts detects most such copies.
