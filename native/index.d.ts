@@ -730,8 +730,11 @@ export interface EngineSplitChild {
  * RocksDB. Counters start at zero when the engine is opened.
  */
 export interface EngineStats {
+  /** The size of the WAL in bytes. */
   logBytes: number
+  /** The number of WAL segments. */
   logSegments: number
+  /** The number of WAL syncs. */
   syncCount: number
   /** The total duration of all WAL syncs. */
   syncMicros: number
@@ -740,11 +743,17 @@ export interface EngineStats {
    * unbounded.
    */
   syncBuckets: Array<number>
+  /** The upper bounds of `syncBuckets`, in microseconds. */
   syncBucketMicros: Array<number>
+  /** The size of RocksDB's table files in bytes. */
   storeBytes: number
+  /** The size of RocksDB's memtables in bytes. */
   storeMemtableBytes: number
+  /** The bytes in use in RocksDB's block cache. */
   storeCacheBytes: number
+  /** RocksDB's estimate of its number of keys. */
   storeKeysEstimate: number
+  /** RocksDB's estimate of the bytes that compaction has yet to rewrite. */
   storeCompactionPendingBytes: number
   /** True if RocksDB has slowed down or stopped writes. */
   storeStalled: boolean

@@ -1,5 +1,8 @@
-// The entry point `eraft/client`: the network client only. It loads no native code, so it runs on every platform that
-// Node.js supports.
+/**
+ * The network client only. It loads no native code, so it runs on every platform that Node.js supports.
+ *
+ * @module eraft/client
+ */
 
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
 export { EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
@@ -11,6 +14,9 @@ export type {
   Configuration,
   LeadOptions,
   NodeInfo,
+  Rebuild,
+  ReplicaCheck,
+  ShardCheck,
   ShardInfo,
   ShardOrigin,
   SplitLimits,

@@ -1,5 +1,9 @@
-// The entry point `eraft`: a replicated, linearizable key-value store that is embedded in your process. To connect to a
-// store in another process, import `eraft/client`.
+/**
+ * A replicated, linearizable key-value store that is embedded in your process. To connect to a store in another
+ * process, import `eraft/client`.
+ *
+ * @module eraft
+ */
 
 export type { JsonBytes, OwnedBytes } from './base/bytes.js';
 export { ERRORS, EraftError, type ErrorCode, type ErrorDetails, type Outcome } from './base/errors.js';
@@ -42,6 +46,7 @@ export type { NodeLimits } from './multiraft/options.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
+export type { FollowerLag, Vitals } from './proto/vitals.js';
 export type { ServerLimits } from './server/limits.js';
 export type { BackendChoice } from './server/server.js';
 export {

@@ -1,5 +1,9 @@
-// The entry point `eraft/keyv`: a storage adapter for Keyv 5. Keyv 6 accepts it too, and leaves namespacing to an
-// adapter that implements all of the methods below.
+/**
+ * A storage adapter for Keyv 5. Keyv 6 accepts it too, and leaves namespacing to an adapter that implements all of the
+ * methods of {@link KeyvEraft}.
+ *
+ * @module eraft/keyv
+ */
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
 import { putWithTtl, readEach, writeEach } from './bulk.js';

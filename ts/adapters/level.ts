@@ -1,4 +1,8 @@
-// The entry point `eraft/level`: exposes a store as an abstract-level database.
+/**
+ * Exposes a store as an abstract-level database.
+ *
+ * @module eraft/level
+ */
 
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';

@@ -1,5 +1,9 @@
-// The entry point `eraft/opentelemetry`: creates spans from the events that eraft publishes on
-// node:diagnostics_channel. Requires the package @opentelemetry/api.
+/**
+ * Creates spans from the events that eraft publishes on node:diagnostics_channel. Requires the package
+ * @opentelemetry/api.
+ *
+ * @module eraft/opentelemetry
+ */
 import {
   propagation,
   ROOT_CONTEXT,

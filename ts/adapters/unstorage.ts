@@ -1,4 +1,8 @@
-// The entry point `eraft/unstorage`: a driver for unstorage.
+/**
+ * A driver for unstorage.
+ *
+ * @module eraft/unstorage
+ */
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
 import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';

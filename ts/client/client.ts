@@ -91,6 +91,9 @@ const CLIENT_DEFAULTS = {
  * A client is bound to one cluster. If that cluster is recreated or restored from a backup, calls reject with
  * `ERAFT_WRONG_CLUSTER` and a new client must be connected.
  *
+ * While some endpoints are unreachable, the client cannot be sure that the cluster was replaced, and keeps trying. Its
+ * watches then fail with that code after about 10 seconds, and so may a call that waits for a lock.
+ *
  * @example
  * await using client = await Client.connect('10.0.0.1:2460,10.0.0.2:2460');
  * await client.put('user/1', 'Ada');

@@ -54,11 +54,16 @@ export interface ReadOptions extends CallOptions {
   /**
    * `linearizable` (the default) sees every write that was acknowledged before the call. `stale` reads from any replica
    * without contacting a quorum, and may return old data.
+   *
+   * A stale `get`, or a stale scan without `snapshot`, needs a quorum only while a cross-shard transaction that writes
+   * more than 1 MiB is partly applied.
    */
   consistency?: 'linearizable' | 'stale';
   /**
    * Makes a stale read wait until the replica has applied this revision. Revisions are per shard, so pass the revision
    * of an earlier write to the same key.
+   *
+   * A shard that has not reached this revision returns its latest state, once its leader has confirmed that state.
    */
   minRevision?: number;
 }
@@ -96,6 +101,8 @@ export interface ScanOptions extends ReadOptions {
    *
    * If the range spans several shards, their writes pause for a few milliseconds while the snapshot is taken, and the
    * scan is linearizable even with `consistency: 'stale'`.
+   *
+   * All shards of the range must be available. Reads never pause, and writes pause for less than two seconds.
    */
   snapshot?: boolean;
 }
@@ -133,6 +140,8 @@ export interface TtlOptions {
   /**
    * The time to live in milliseconds; an integer of at least 1. It counts real time, including the time during which
    * the store is closed.
+   *
+   * Each shard expires its own keys, so keys that one transaction gave the same TTL may expire some milliseconds apart.
    */
   ttlMs?: number | undefined;
 }
@@ -277,6 +286,9 @@ export type TransactionResult<T> =
  * stored as UTF-8. Arguments are copied before the call returns. A write resolves once it is durable on a quorum. Calls
  * made in the same event-loop turn are sent as a batch, and writes to one key are applied in call order.
  *
+ * While a call is pending, eraft resends a lost write automatically and never applies it twice. An empty value is
+ * different from a missing key. An unknown option is an invalid argument.
+ *
  * Methods never throw synchronously, except for `as`. They reject with a `TypeError` or `RangeError` for an invalid
  * argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are common to all
  * methods:
@@ -312,7 +324,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   getEntry(key: Bytes, options?: ReadOptions): Promise<T | undefined>;
   /**
    * Reads several keys atomically, at one point in time. If they are in several shards, the read is linearizable even
-   * with `consistency: 'stale'`.
+   * with `consistency: 'stale'`. The same holds while a cross-shard transaction has locked one of the keys.
    *
    * @param keys - Up to 16,384 keys.
    * @returns One entry per key, in the same order; `undefined` for a key that does not exist.
@@ -430,7 +442,9 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *
    * Up to 100,000 keys in one shard are deleted atomically (fewer if the keys average more than 400 bytes). A larger
    * range, or one that spans shards, is deleted in key order in several steps, so other clients can see a partial
-   * result. This client's later writes to the range wait for the last step, and each earlier step extends their
+   * result. A shard with more keys than that deletes up to 10,000 in each step.
+   *
+   * This client's later writes to the range wait for the last step, and each earlier step extends their
    * timeouts. If the call fails after some keys were deleted, its outcome is `unknown` and the error's `deletedCount`
    * is their number; call it again to delete the rest.
    *
@@ -457,7 +471,16 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<T>>;
   /**
    * Applies all operations atomically if all conditions hold, and otherwise applies none. The keys may be in different
-   * shards; such a transaction takes two to three times as long.
+   * shards; such a transaction takes longer, and needs all of its shards to be available.
+   *
+   * A cross-shard transaction stays atomic if the calling process dies. While it runs, other calls for its keys wait,
+   * up to their `timeoutMs`. If one of its shards loses its quorum or runs out of disk space meanwhile, its keys in the
+   * other shards stay locked until that shard recovers. To preserve call order, this client then also delays its later
+   * writes to those keys, `deleteRange` in those shards, and writes that were in flight with a waiting write when a
+   * connection broke.
+   *
+   * A cross-shard transaction can read 32 MiB of values. If concurrent transactions need more, some reject with
+   * `ERAFT_OVERLOADED`. Stale reads and watches see the changes shard by shard, shortly after the response.
    *
    * @param operations - The writes. Together with the conditions, they must fit in one batch of 16,384 commands and 2
    *   MiB.

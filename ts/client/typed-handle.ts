@@ -415,6 +415,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     await this.#services.lifecycle.close(validateTimeout(options?.timeoutMs, this.#services.timeoutMs));
   }
 
+  /** Calls `close` at the end of an `await using` block. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }

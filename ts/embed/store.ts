@@ -68,6 +68,8 @@ export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
  * cluster. Create one with {@link Store.open}. Reads, writes, transactions, watches and locks are documented on
  * {@link KeyValue}.
  *
+ * An idle standalone store does not keep the process alive. Pending calls do, and so does a node that has peers.
+ *
  * @example
  * import { Store } from 'eraft';
  *

@@ -26,6 +26,8 @@ export type Fault = (typeof FAULTS)[number];
 /**
  * A random generator that is derived from the simulation's seed. Use it instead of `Math.random()`, so that runs are
  * reproducible.
+ *
+ * @interface
  */
 export type SeededRandom = Pick<Prng, 'next' | 'below' | 'between' | 'chance' | 'pick'>;
 

@@ -32,7 +32,7 @@ export type LogDamage = Readonly<EngineDamage>;
 /** Identifies the data directory and the node that it belongs to. */
 export type StorageIdentity = Readonly<EngineIdentity>;
 /** The storage engine's counters and gauges. */
-export type StorageStats = Readonly<EngineStats>;
+export interface StorageStats extends Readonly<EngineStats> {}
 /** A checksum of a group's applied state, for comparing replicas. */
 export type StorageDigest = Readonly<EngineDigest>;
 /** The part of a group's log that completed fsyncs guarantee to survive a crash. */

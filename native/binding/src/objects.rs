@@ -190,19 +190,28 @@ pub struct EngineDigest {
 /// RocksDB. Counters start at zero when the engine is opened.
 #[napi(object)]
 pub struct EngineStats {
+    /// The size of the WAL in bytes.
     pub log_bytes: f64,
+    /// The number of WAL segments.
     pub log_segments: f64,
+    /// The number of WAL syncs.
     pub sync_count: f64,
     /// The total duration of all WAL syncs.
     pub sync_micros: f64,
     /// A histogram of sync durations. `syncBucketMicros` has the upper bounds; the last bucket is
     /// unbounded.
     pub sync_buckets: Vec<f64>,
+    /// The upper bounds of `syncBuckets`, in microseconds.
     pub sync_bucket_micros: Vec<f64>,
+    /// The size of RocksDB's table files in bytes.
     pub store_bytes: f64,
+    /// The size of RocksDB's memtables in bytes.
     pub store_memtable_bytes: f64,
+    /// The bytes in use in RocksDB's block cache.
     pub store_cache_bytes: f64,
+    /// RocksDB's estimate of its number of keys.
     pub store_keys_estimate: f64,
+    /// RocksDB's estimate of the bytes that compaction has yet to rewrite.
     pub store_compaction_pending_bytes: f64,
     /// True if RocksDB has slowed down or stopped writes.
     pub store_stalled: bool,
