@@ -22,7 +22,7 @@ function pack(dir, out) {
  * Returns the manifest to publish: without development fields and the addon, and with the platform packages as optional
  * dependencies.
  */
-function publishedManifest({ scripts, devDependencies, overrides, napi, ...manifest }, platforms) {
+function publishedManifest({ scripts, devDependencies, overrides, workspaces, napi, ...manifest }, platforms) {
   const optionalDependencies = Object.fromEntries(platforms.map((name) => [name, manifest.version]));
   return { ...manifest, files: manifest.files.filter((path) => !path.endsWith('.node')), optionalDependencies };
 }

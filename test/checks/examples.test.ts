@@ -1,12 +1,11 @@
-// Checks that the examples in the documentation and the docstrings compile under strict TypeScript, and that
-// docs/api.md covers the whole API.
+// Checks that the examples in the documentation and the docstrings compile under strict TypeScript.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
-import { listFiles, ROOT, readText } from '../support/sources.js';
+import { listFiles, ROOT } from '../support/sources.js';
 import { codeBlocks, docstringExamples } from './code-blocks.js';
 
 /**
@@ -77,35 +76,4 @@ test('every TypeScript example in the documentation and the docstrings compiles'
     assert.fail(`${error.message}${error.stdout}`),
   );
   assert.equal(compiled.stdout, '');
-});
-
-/** Returns the names of the public members of an interface or class, read from its .d.ts file. */
-function publicMembers(path: string, name: string): string[] {
-  const text = readText(`build/ts/${path}.d.ts`);
-  const declaration = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
-  assert.ok(declaration !== undefined, `${name} is not declared in ${path}`);
-  // A member is a name at the first level of indentation.
-  return [...declaration.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((match) => match[1] ?? '');
-}
-
-test('docs/api.md mentions every public method, option and event', () => {
-  const text = readText('docs/api.md');
-  // Maps a module under ts/ to the types in it that are checked.
-  const publicTypes = {
-    'client/key-value': ['KeyValue', 'Entry', 'CallOptions', 'ReadOptions', 'ScanOptions', 'WriteOptions'],
-    'client/client': ['Client', 'ClientOptions', 'ClientEvents'],
-    'embed/options': ['NodeOptions'],
-    'embed/store': ['Store', 'StoreOptions', 'StoreEvents'],
-  };
-  const missing: string[] = [];
-  for (const [path, names] of Object.entries(publicTypes)) {
-    for (const name of names) {
-      const memberNames = publicMembers(path, name);
-      assert.ok(memberNames.length > 0, `found no members of ${name}`);
-      missing.push(
-        ...memberNames.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)),
-      );
-    }
-  }
-  assert.deepEqual(missing, []);
 });

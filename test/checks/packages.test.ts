@@ -56,7 +56,10 @@ test('every dependency runs on the oldest Node.js version that eraft supports', 
 });
 
 test('every dependency is pinned to an exact version', () => {
-  const dependencies = Object.entries({ ...manifest.dependencies, ...manifest.devDependencies });
+  const workspace = JSON.parse(readText('scripts/api/package.json')) as Manifest;
+  const dependencies = [manifest.dependencies, manifest.devDependencies, workspace.devDependencies].flatMap(
+    (versions) => Object.entries(versions),
+  );
   assert.deepEqual(
     // An exact version may follow an alias prefix, as in `npm:name@1.2.3`.
     dependencies.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),

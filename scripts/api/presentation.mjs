@@ -1,0 +1,45 @@
+// Adapts TypeDoc's output to eraft's docstring conventions and to the site.
+import { dirname, join, relative } from 'node:path';
+import { CommentTag, ReflectionKind, UnknownType } from 'typedoc';
+
+/** The directory of the reference on the site. */
+export const API_DIR = 'docs/reference/api';
+
+/**
+ * Moves each `@param options.name` into an "Options" list. TypeDoc drops such a tag unless the parameter's type is
+ * written inline.
+ */
+export function listOptions(project) {
+  for (const { comment } of project.getReflectionsByKind(ReflectionKind.All)) {
+    const options = comment?.getTags('@param').filter(({ name }) => name?.includes('.')) ?? [];
+    if (options.length === 0) continue;
+    const items = options.flatMap(({ name, content }) => [{ kind: 'text', text: `\n- \`${name}\`: ` }, ...content]);
+    comment.blockTags = [
+      new CommentTag('@options', items),
+      ...comment.blockTags.filter((tag) => !options.includes(tag)),
+    ];
+  }
+}
+
+/** Abbreviates the type of `ERRORS`, which would repeat the error reference in more than a thousand lines. */
+export function abbreviateErrors(project) {
+  const errors = project.getChildByName(['eraft', 'ERRORS']);
+  if (errors !== undefined) errors.type = new UnknownType('Record<ErrorCode, { wire, retryable, outcome }>');
+}
+
+/** Returns the final Markdown of a page. */
+export function formatPage({ url, contents }) {
+  const linkTo = (path) => `[${path}](${relative(dirname(join(API_DIR, url)), path)})`;
+  return (
+    contents
+      // Docstrings name documentation pages by their paths.
+      .replaceAll(/\bdocs\/[\w/-]+\.md/g, linkTo)
+      // The site renders no inline HTML, so type parameters have no anchors.
+      .replaceAll(/<a id="type-parameter-.*?"><\/a> /g, '')
+      .replaceAll(/\[(`\w+`)\]\([^()]*#type-parameter-.*?\)/g, '$1')
+      // A base type without a link is not part of eraft's API.
+      .replaceAll(/^#+ (Extends|Inherited from|Overrides)\n\n(- )?`[\w.[\]]+`\n(?!-)/gm, '')
+      // Each heading is a search result, so the parts of a member's description must not be headings.
+      .replaceAll(/^#{4,} ([A-Z].*)$/gm, '**$1**')
+  );
+}
