@@ -38,8 +38,10 @@ function exemptAnonymousTypes(project) {
 export async function generateApiReference(out, overrides = {}) {
   const app = await Application.bootstrapWithPlugins({
     options: fileURLToPath(new URL('typedoc.json', import.meta.url)),
+    tsconfig: fileURLToPath(new URL('tsconfig.json', import.meta.url)),
     entryPoints: [...ENTRY_POINTS.keys()].map((path) => join(ROOT, path)),
     out,
+    pageTitleTemplates: { member: ({ rawName }) => rawName },
     ...overrides,
   });
   app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => listOptions(project));

@@ -39,6 +39,9 @@ export function formatPage({ url, contents }) {
       .replaceAll(/\[(`\w+`)\]\([^()]*#type-parameter-.*?\)/g, '$1')
       // A base type without a link is not part of eraft's API.
       .replaceAll(/^#+ (Extends|Inherited from|Overrides)\n\n(- )?`[\w.[\]]+`\n(?!-)/gm, '')
+      // "On this page" lists second-level headings, so the members take the place of their groups.
+      .replaceAll(/^## (Constructors|Methods|Accessors|Properties|References)\n/gm, '')
+      .replaceAll(/^### /gm, '## ')
       // Each heading is a search result, so the parts of a member's description must not be headings.
       .replaceAll(/^#{4,} ([A-Z].*)$/gm, '**$1**')
   );

@@ -287,7 +287,7 @@ export type TransactionResult<T> =
  * made in the same event-loop turn are sent as a batch, and writes to one key are applied in call order.
  *
  * While a call is pending, eraft resends a lost write automatically and never applies it twice. An empty value is
- * different from a missing key. An unknown option is an invalid argument.
+ * different from a missing key. Reads and writes reject unknown options.
  *
  * Methods never throw synchronously, except for `as`. They reject with a `TypeError` or `RangeError` for an invalid
  * argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are common to all
