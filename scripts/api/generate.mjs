@@ -41,7 +41,7 @@ export async function generateApiReference(out, overrides = {}) {
     tsconfig: fileURLToPath(new URL('tsconfig.json', import.meta.url)),
     entryPoints: [...ENTRY_POINTS.keys()].map((path) => join(ROOT, path)),
     out,
-    pageTitleTemplates: { member: ({ rawName }) => rawName },
+    pageTitleTemplates: { member: ({ rawName }) => rawName.split('<')[0] },
     ...overrides,
   });
   app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => listOptions(project));
