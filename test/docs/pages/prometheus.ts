@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { eventually } from '../../support/eventually.js';
-import { readText } from '../../support/sources.js';
+import { listFiles, readText } from '../../support/sources.js';
 import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
 import { addDeployMachine, shellQuote } from './deployed-cluster.js';
 import { PEER_LIST, type TakeSnippet } from './doc-test.js';
@@ -102,8 +102,8 @@ export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet)
   );
   await machine.run('promtool check metrics < metrics', /^$/);
   // Every metric that the documentation names must be exported.
-  for (const page of ['monitoring', 'operations', 'encryption', 'configuration']) {
-    for (const [name] of readText(`docs/${page}.md`).matchAll(/(?<=`)eraft_\w+(?=`)/g))
+  for (const page of [...listFiles('docs/how-to', ['.md']), 'docs/reference/configuration.md']) {
+    for (const [name] of readText(page).matchAll(/(?<=`)eraft_\w+(?=`)/g))
       assert.ok(metricsText.includes(`# TYPE ${name} `), name);
   }
   await checkQueries(machine);
