@@ -30,7 +30,7 @@ export interface StoreOptions extends NodeOptions {
   /**
    * Allows several processes or threads on one machine to open the same data directory. They must run as the same user
    * and pass the same options. One of them, the owner, runs the node and serves the others. When it exits, another one
-   * takes over. It cannot be combined with `join`. See docs/how-to/develop/embed.md. Default: false.
+   * takes over. It cannot be combined with `join`. See docs/how-to/develop/shared-directory.md. Default: false.
    */
   readonly shared?: boolean | undefined;
 }

@@ -8,16 +8,7 @@
 // `sandbox.programCommand(...sources)` joins TypeScript sources into one program, and returns the command that runs it.
 // A `…_PRELUDE` defines `store` and `kv` for snippets that assume them.
 import assert from 'node:assert/strict';
-import {
-  CONNECT_PRELUDE,
-  type DocTests,
-  OPEN_STORE_PRELUDE,
-  PEER_LIST,
-  READY_CHECK,
-  startOnEach,
-  stopAll,
-  votersPattern,
-} from './doc-test.js';
+import { CONNECT_PRELUDE, type DocTests, OPEN_STORE_PRELUDE, READY_CHECK, stopAll } from './doc-test.js';
 
 export const DEVELOPMENT_DOC_TESTS: DocTests = {
   async 'README.md'(sandbox, takeSnippet) {
@@ -26,121 +17,174 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine.run(takeSnippet('node try.mjs'), /^Ada\nGrace\n$/);
   },
 
-  async 'docs/building.md'(sandbox, takeSnippet) {
+  async 'docs/tutorials/install.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
-    await machine1.start(takeSnippet('eraft cluster'));
-    sandbox.writeFile(
-      'seats.mjs',
-      ['Client.connect', 'transact', 'getEntry', 'EraftError'].map(takeSnippet).join('\n'),
-    );
-    await machine1.run(takeSnippet('node seats.mjs'), /^(concert\/seat\/a\d free\n){3}\[ true, false \]\n$/);
-    await machine1.run(takeSnippet('eraft scan'), /Ada.*Edsger.*free.*sold\s+1.*Grace/s);
-    await machine1.run(takeSnippet('curl'), /^Ada$/);
+    await machine1.run(`(${takeSnippet('npm init')})`, /my-app/);
+    await machine1.run(takeSnippet('npx eraft --version'), /^\d+\.\d+/);
+    await machine1.run(takeSnippet('eraft --version'), /^\d+\.\d+/);
   },
 
-  async 'docs/services.md'(sandbox, takeSnippet) {
+  async 'docs/tutorials/first-store.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    sandbox.writeFile('seats.mjs', ['Store.open', 'kv.put', 'transact', 'kv.scan'].map(takeSnippet).join('\n'));
+    const command = takeSnippet('node seats.mjs');
+    assert.equal(await machine1.run(command), takeSnippet('a1 is free'));
+    await machine1.run(command, /sold: 2/);
+  },
+
+  async 'docs/tutorials/three-node-cluster.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const nodes = [];
+    for (const command of ['--id 1', '--id 2', '--id 3'].map(takeSnippet))
+      nodes.push({ command, running: await machine1.start(command) });
+    await machine1.run(takeSnippet('export'));
+    await machine1.run(takeSnippet('eraft put'));
+    await machine1.run(takeSnippet('curl'), /^hello$/);
+    sandbox.writeFile('visit.mjs', takeSnippet('Client.connect'));
+    const visit = takeSnippet('node visit.mjs');
+    await machine1.run(visit, /^visits: 1/);
+
+    const status = await machine1.run(takeSnippet('eraft status'));
+    const leader = nodes.find((_, i) => status.includes(`leader ${i + 1},`));
+    assert.ok(leader, status);
+    await leader.running.stop();
+    await machine1.run(visit, /^visits: 2/);
+    await machine1.start(leader.command);
+    await machine1.retryUntil('eraft status', /follower.*follower/s);
+  },
+
+  async 'docs/tutorials/state-machine.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const counter = takeSnippet('class Counter');
+    sandbox.writeFile('counter.mjs', counter);
+    sandbox.writeFile('replicate.mjs', takeSnippet('const peers'));
+    sandbox.writeFile('simulate.mjs', takeSnippet('eraft/simulation'));
+    const replicate = takeSnippet('node replicate.mjs');
+    await machine1.run(replicate, /^5\n5\n$/);
+    await machine1.run(replicate, /^10\n10\n$/);
+    const simulate = takeSnippet('node simulate.mjs');
+    await machine1.run(simulate, /^passed/);
+    sandbox.writeFile('counter.mjs', counter.replace('+=', '+= Math.random() +'));
+    await machine1.run(`! ${simulate}`, /SimulationFailure/);
+  },
+
+  async 'docs/how-to/develop/embed.md'(sandbox, takeSnippet) {
+    const machines = await sandbox.addThreeMachines();
+    const [machine1] = machines;
+    const app = takeSnippet('createServer');
+    sandbox.writeFile('app.mjs', app);
+    const first = await machine1.start(takeSnippet('app.mjs 1'), /waiting/);
+    const second = await machine1.start(takeSnippet('app.mjs 2'), /waiting/);
+    const third = await machine1.start(takeSnippet('app.mjs 3'), /waiting/);
+    for (const running of [first, second, third]) await running.waitForOutput(/is ready/);
+    const visit = (count: number) => machine1.run(takeSnippet(`# visits: ${count}`), new RegExp(`^visits: ${count}`));
+    for (const count of [1, 2, 3]) await visit(count);
+    await first.stop();
+    await visit(4);
+    sandbox.writeFile('app.mjs', app + takeSnippet('store.serve'));
+    const restarted = await machine1.start('node app.mjs 1', /is ready/);
+    await visit(5);
+    await machine1.retryUntil(takeSnippet('eraft status'), /leader/);
+
+    // Replace node 3, as "What can go wrong" describes.
+    await third.stop('KILL');
+    const replacement = sandbox.programCommand(
+      `import { Store } from 'eraft';`,
+      `const store = await Store.open({ dir: './data-4', listen: '127.0.0.1:2574', join: '127.0.0.1:2572' });`,
+      'await store.cluster.replace(3, store.id, { timeoutMs: 60_000 });',
+      takeSnippet('store.metrics'),
+      'await store.close();',
+    );
+    await machine1.run(replacement, /id: 4/);
+    await machine1.run('eraft inspect eraft.backup');
+    await stopAll([restarted, second]);
+
+    await machine1.run(takeSnippet('cert init'));
+    sandbox.writeFile('app.mjs', app.replace(/ +dir: .*\n +peers: .*\n/, takeSnippet('tls:')));
+    await Promise.all(machines.map((machine, i) => machine.start(`node app.mjs ${i + 1}`, /is ready/)));
+    for (const [i, machine] of machines.entries())
+      await machine.run(`curl 127.0.0.1:${8081 + i}`, new RegExp(`^visits: ${i + 1}`));
+  },
+
+  async 'docs/how-to/develop/connect.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const cluster = await machine1.start(takeSnippet('eraft cluster'));
+    await machine1.run(sandbox.programCommand(takeSnippet('greeting')), /^hello\n$/);
+    await cluster.stop();
+    await machine1.run('eraft cert init 10.0.0.1 && (umask 077; openssl rand -hex 32 > root.token)');
+    await machine1.start(
+      'eraft serve --data-dir secure --listen 10.0.0.1:2460 --auth --root-token-file root.token ' +
+        '--tls-ca eraft-certs/ca.crt --tls-cert eraft-certs/node-1.crt --tls-key eraft-certs/node-1.key',
+    );
+    await machine1.run(`ERAFT_TOKEN=$(cat root.token) ${sandbox.programCommand(takeSnippet('whoami'))}`, /admin: true/);
+  },
+
+  async 'docs/how-to/develop/read-and-write.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const calls = ['kv.append', 'Promise.all', 'getMany', 'minRevision', 'kv.scan', 'deleteRange'].map(takeSnippet);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /Ada.*dark\nuser\/1 .*\n1\ndeleted 3/s);
+  },
+
+  async 'docs/how-to/develop/transactions.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const claim = sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('compareAndSwap'));
+    await machine1.run(claim, /^$/);
+    await machine1.run(claim, /^taken by user\/1/);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('transfer')), /^70 30\n$/);
+  },
+
+  async 'docs/how-to/develop/handle-errors.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const withoutQuorum = OPEN_STORE_PRELUDE.replace(
+      `'./given'`,
+      `'./alone', id: 1, peers: { 1: '127.0.0.1:2471', 2: '127.0.0.1:2472', 3: '127.0.0.1:2473' }`,
+    );
+    await machine1.run(
+      sandbox.programCommand(withoutQuorum, takeSnippet('EraftError'), 'await store.close();'),
+      /^safe to retry.*ERAFT_UNAVAILABLE/,
+    );
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('credit')), /^50\n$/);
+  },
+
+  async 'docs/how-to/develop/watches.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.start('eraft serve');
-    const writes = `setInterval(() => kv.put('config/a', 'changed'), 50);`;
-    await stopAll([
-      await machine1.start(
-        sandbox.programCommand(CONNECT_PRELUDE, writes, takeSnippet('is gone')),
-        /config\/a changed \d/,
-      ),
-    ]);
+    const watcher = await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('new Map')), /ready/);
+    await machine1.run(takeSnippet('eraft put'));
+    await watcher.waitForOutput(/'config\/theme' => 'dark'/);
     await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('indexer/cursor')), /ready/);
     await machine1.retryUntil('curl 127.0.0.1:2460/v1/kv/indexer/cursor');
-    await machine1.start(takeSnippet('eraft watch'), /changed/);
-    const reportSnippet = takeSnippet('report/lock').replace(
-      'https://example.com/figures',
-      'http://127.0.0.1:2460/health',
-    );
-    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.touch'), reportSnippet), /^true\n$/);
+  },
+
+  async 'docs/how-to/develop/expiry.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const calls = ['kv.touch', 'kv.increment'].map(takeSnippet);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /^allowed\n$/);
+  },
+
+  async 'docs/how-to/develop/locks.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
+    const report = takeSnippet('report/lock').replace('https://example.com/figures', 'http://127.0.0.1:2460/health');
+    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, report), /^saved\n$/);
     await machine1.start(
       sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.holder')),
       /value: '10.0.0.7:8080', token: \d+.*ready/s,
     );
   },
 
-  async 'docs/embedding.md'(sandbox, takeSnippet) {
+  async 'docs/how-to/develop/shared-directory.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
-    const serving = await machine1.start(sandbox.programCommand(takeSnippet('store.serve')), /try: eraft status/);
-    await machine1.run('eraft status', /leader/);
-    await serving.stop();
-    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('store.metrics')));
-    await machine1.run('eraft inspect eraft.backup');
-    await machine1.run(sandbox.programCommand(takeSnippet('pollMicros'), `await store.put('a', '1')`));
-    await machine1.run(sandbox.programCommand(takeSnippet('node:cluster')), /value: 4/);
+    sandbox.writeFile('workers.mjs', takeSnippet('node:cluster'));
+    await machine1.run(takeSnippet('node workers.mjs'), /value: 4/);
   },
 
-  async 'docs/adapters.md'(sandbox, takeSnippet) {
+  async 'docs/how-to/develop/adapters.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.run(sandbox.programCommand(takeSnippet('EraftLevel')), /^ada 1815\n$/);
-    await machine1.run(
-      sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('KeyvEraft'), `console.log(await cache.get('/home'))`),
-      /hello/,
-    );
+    await machine1.run(sandbox.programCommand(takeSnippet('KeyvEraft')), /hello/);
     await machine1.start('eraft serve');
     await machine1.start(sandbox.programCommand(takeSnippet('createStorage')), /update session:1/);
-  },
-
-  async 'docs/engine.md'(sandbox, takeSnippet) {
-    const machine1 = await sandbox.addMachine();
-    const counter = takeSnippet('class Counter');
-    await machine1.run(sandbox.programCommand(counter), /^5\n5\n$/);
-    await machine1.run(
-      sandbox.programCommand(counter, takeSnippet('simulate').replace('seed <= 20', 'seed <= 1')),
-      /^10\n10\n$/,
-    );
-  },
-
-  async 'docs/api.md'(sandbox, takeSnippet) {
-    const [machine1, machine2, machine3] = await sandbox.addThreeMachines();
-    const serve = (n: number) => `eraft serve --data-dir /var/lib/eraft --listen 10.0.0.${n}:2460 --insecure`;
-    const others = Promise.all(
-      [machine2, machine3].map((machine, i) => machine.start(`${serve(i + 2)} --id ${i + 2} --peers ${PEER_LIST}`)),
-    );
-    const embeddedNode = sandbox.programCommand(
-      takeSnippet('store.ready'),
-      takeSnippet(`on('failed'`),
-      `console.log('ready')`,
-    );
-    const [first, servers] = await Promise.all([machine1.start(embeddedNode, /^ready/), others]);
-    await machine2.run(`cd /var/lib && ${sandbox.programCommand(takeSnippet('const remote'))}`, /^Ada\n$/);
-    await machine2.run(sandbox.programCommand(takeSnippet('billing'), 'await client.close()'), /closed/);
-
-    const callFragments = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
-    // Each snippet gets its own block, so that their variable names cannot clash.
-    const blocks = [...callFragments, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
-    const combinedProgram = sandbox.programCommand(
-      OPEN_STORE_PRELUDE,
-      ...blocks,
-      takeSnippet('EraftError'),
-      takeSnippet('store.backup'),
-      takeSnippet('kv.status'),
-    );
-    await machine1.run(combinedProgram, /1 done.*1: leader/s);
-    const writes = `setInterval(() => kv.put('session/8', 'changed'), 50);`;
-    await stopAll([
-      await machine1.start(
-        sandbox.programCommand(OPEN_STORE_PRELUDE, writes, takeSnippet('kv.holder')),
-        /'me'.*changed/s,
-      ),
-    ]);
-
-    const remotePrelude = CONNECT_PRELUDE.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
-    for (const n of [4, 5])
-      servers.push(
-        await (await sandbox.addMachine(n)).start(`${serve(n)} --peer-listen 10.0.0.${n}:2470 --join 10.0.0.2:2460`),
-      );
-    await machine1.run(sandbox.programCommand(remotePrelude, takeSnippet('cluster.replace')), /1 voter true/);
-    await first.stop();
-    await machine1.run(sandbox.programCommand(remotePrelude, takeSnippet('cluster.split')), /^3 m /m);
-    await stopAll(servers);
-    await machine1.run(
-      sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(oldDataDir)'),
-      /before-recovery/,
-    );
   },
 
   async 'docs/reference/http.md'(sandbox, takeSnippet) {
@@ -158,7 +202,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     assert.equal(await machine1.run(takeSnippet('$KEY'), /"value":10/), await machine1.run(takeSnippet('$KEY')));
   },
 
-  async 'docs/redis.md'(sandbox, takeSnippet) {
+  async 'docs/how-to/develop/redis-clients.md'(sandbox, takeSnippet) {
     const [machine1, machine2] = await sandbox.addThreeMachines();
     const setCommand = takeSnippet('redis-cli set');
     await machine2.run('cd /var/lib');
@@ -167,13 +211,8 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine2.run(setCommand, /^OK/);
     await machine1.start(takeSnippet('eraft cluster'));
     await machine1.run(setCommand, /^OK/);
-    const imports = `import { Redis } from 'ioredis'; import { createSentinel } from 'redis';`;
-    // Assign the snippet's two clients to `a` and `b`. `$&` is the matched text.
-    const clients = takeSnippet('sentinels')
-      .replace('new Redis', 'const a = $&')
-      .replace('createSentinel', 'const b = $&');
-    const reads = `await b.connect(); console.log(await a.get('greeting'), await b.get('greeting'));`;
-    await machine1.start(sandbox.programCommand(imports, clients, reads), /hello hello/);
+    const reads = `console.log(await ioredis.get('greeting'), await nodeRedis.get('greeting'));`;
+    await machine1.start(sandbox.programCommand(takeSnippet('sentinels'), reads), /hello hello/);
   },
 
   async 'examples/ledger/README.md'(sandbox, takeSnippet) {
