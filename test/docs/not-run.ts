@@ -69,11 +69,6 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: assertHasScript,
   },
   {
-    pattern: /^npm run (test:redis-suite)$/,
-    reason: 'it downloads the Redis sources',
-    check: assertHasScript,
-  },
-  {
     pattern: /^npm install (?:-g )?(?:(eraft)|\/path\/to\/(eraft)\/build\/packages\/\*\.tgz)$/,
     reason: 'it needs a registry; test/package installs the packed files',
     check: (name, nameInPath) => assert.equal(name ?? nameInPath, packageJson.name),

@@ -3,6 +3,8 @@ const root = document.currentScript.src;
 const search = document.querySelector('search');
 const [input, list] = search.children;
 const RESULTS_MAX = 10;
+/** Ranks the guides above the many small sections of the reference. */
+const boostDocument = (url) => (url.includes('/reference/') ? 0.4 : 1);
 let index;
 
 function element(name, properties, ...children) {
@@ -26,7 +28,12 @@ async function buildIndex() {
 
 input.addEventListener('input', async () => {
   index ??= buildIndex();
-  const results = (await index).search(input.value, { prefix: true, combineWith: 'AND', boost: { title: 3 } });
+  const results = (await index).search(input.value, {
+    prefix: true,
+    combineWith: 'AND',
+    boost: { title: 3 },
+    boostDocument,
+  });
   const items = results
     .slice(0, RESULTS_MAX)
     .map(({ id, title, page }) => element('a', { href: new URL(id, root) }, title, element('small', {}, page)));
