@@ -49,6 +49,19 @@ test('a node that has refused a token still refuses it after a crash, without a 
   assert.equal(acceptsEve(), false);
 });
 
+test('a node that crashes just after a membership change loads its users without a quorum', async () => {
+  await using harness = await open(7205);
+  const acceptsAda = await addUser(harness, 'ada');
+  const confIndex = () => harness.sim.node(3).multiRaft?.membership.index;
+  const before = confIndex();
+  harness.cluster.setVoters(5).catch(() => undefined);
+  await harness.runUntil(() => confIndex() !== before, 'node 3 to adopt the configuration');
+  await harness.runFor(20);
+  await harness.crash(1, 2, 3);
+  await harness.start(3);
+  await harness.runUntil(acceptsAda, 'node 3 to load its users', 5_000);
+});
+
 test('concurrent user changes do not wait for the disk one after another', async (t) => {
   await using harness = await open(7204);
   for (const id of harness.sim.ids)

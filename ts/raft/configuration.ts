@@ -197,6 +197,11 @@ export class ConfigurationHistory {
     return this.#entries.find((entry) => entry.index === index)?.configuration;
   }
 
+  /** Returns whether there is a configuration entry in `(after, last]`. */
+  hasEntryIn(after: number, last: number): boolean {
+    return this.index > after && this.#entries.some(({ index }) => index > after && index <= last);
+  }
+
   append(index: number, conf: ConfState): void {
     invariant(index > this.index, 'configuration indexes must increase: new, latest', index, this.index);
     this.#entries.push({ index, configuration: new Configuration(conf) });

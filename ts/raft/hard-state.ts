@@ -1,3 +1,4 @@
+import type { ConfigurationHistory } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { HardState, ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
@@ -100,11 +101,15 @@ export class HardStateTracker {
   //          lost".
   /**
    * Returns the hard state for the next Ready, or null if no write is needed. A new commit index alone does not justify
-   * a write, so it is included only if the Ready also has entries.
+   * a write, so it is included only if the Ready also has entries, or if it commits a configuration. A node saves each
+   * committed configuration, and must be able to apply its log up to that entry after a restart without a quorum.
    */
-  takeHardState(hasEntries: boolean, applicable: number): HardState | null {
+  takeHardState(hasEntries: boolean, applicable: number, confs: ConfigurationHistory): HardState | null {
     const commit = Math.max(this.#lastEmitted.commit, applicable);
-    if (!this.hasUnemittedChange && !(hasEntries && commit > this.#lastEmitted.commit)) return null;
+    const writesCommit = hasEntries
+      ? commit > this.#lastEmitted.commit
+      : confs.hasEntryIn(this.#lastEmitted.commit, commit);
+    if (!this.hasUnemittedChange && !writesCommit) return null;
     this.#lastEmitted = { term: this.#term, vote: this.#vote, commit };
     return this.#lastEmitted;
   }

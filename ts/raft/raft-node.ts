@@ -323,7 +323,7 @@ export class RaftNode {
     this.#stepDownIfRemoved();
     this.#queueMessages();
     const append = this.#log.takeUnemitted();
-    const hardState = this.#hardState.takeHardState(append.length > 0, this.#log.applicable);
+    const hardState = this.#hardState.takeHardState(append.length > 0, this.#log.applicable, this.#log.confs);
     const messages = this.#outbox.take(this.#hardState.durable);
     this.#applyUpTo = this.#applicableIndex();
     return {
