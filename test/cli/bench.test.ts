@@ -10,6 +10,7 @@ import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, renderResult, startInterval } from '../../ts/cli/bench/report.js';
+import { warmupCondition } from '../../ts/cli/bench/warmup.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
 
 const PLAN: BenchPlan = {
@@ -109,6 +110,25 @@ test('open loop: the latency of an operation that a stall delays is measured fro
     (latency.percentilesUs.p50 ?? 0) > stallUs / 4,
     `p50 is ${latency.percentilesUs.p50} µs after a stall of ${stallUs} µs`,
   );
+  const serviceLatency = recorder.summary(1).kinds.put?.serviceLatency;
+  assert.ok(serviceLatency && serviceLatency.meanUs < latency.meanUs, 'the latency from sending excludes the queue');
+});
+
+test('the warm-up lasts until both its seconds and its operations are done', () => {
+  const plan = { ...PLAN, warmupSeconds: 2, warmupOperations: 100 };
+  const isOver = (operations: number, elapsedMs: number) => warmupCondition(plan, { operations, errors: 0 })(elapsedMs);
+  assert.deepEqual(
+    [isOver(100, 1_999), isOver(99, 60_000), isOver(0, 60_000), isOver(100, 2_000)],
+    [false, false, false, true],
+  );
+});
+
+test('the warm-up ends without its operations once all requests have failed for as long as the timeout', () => {
+  const counts = { operations: 5, errors: 1 };
+  const isOver = warmupCondition({ ...PLAN, warmupOperations: 100 }, counts);
+  assert.equal(isOver(3_000), false);
+  counts.errors += 1;
+  assert.deepEqual([isOver(3_999), isOver(4_000)], [false, true]);
 });
 
 test('closed loop: the number of operations in flight does not exceed the limit', async () => {

@@ -170,8 +170,10 @@ export class LoadGenerator {
     const kind = this.#chooseKind();
     this.#inFlight += 1;
     try {
+      const sentNs = nowNs();
       await this.#sendRequest(client, kind);
-      this.#recorder.recordSuccess(kind, nowNs() - scheduledNs);
+      const endNs = nowNs();
+      this.#recorder.recordSuccess(kind, endNs - scheduledNs, endNs - sentNs);
     } catch (error) {
       await this.#onError(error);
     } finally {

@@ -18,6 +18,8 @@ export interface BenchPlan {
   readonly rate: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
+  /** The warm-up also lasts until this many operations have succeeded. Default: 0. */
+  readonly warmupOperations?: number;
   /** The number of distinct keys. */
   readonly keys: number;
   readonly keyBytes: number;

@@ -17,7 +17,10 @@ export interface LatencySummary {
 export interface OperationSummary {
   readonly operations: number;
   readonly perSecond: number;
+  /** Measured from the time at which the operation was due. In a closed loop, that is the time at which it was sent. */
   readonly latency: LatencySummary | null;
+  /** Only in an open loop: measured from sending, so it excludes the time that the operation waited in the generator. */
+  readonly serviceLatency?: LatencySummary;
 }
 
 /** Converts nanoseconds to microseconds, rounded to two decimals. */
@@ -39,15 +42,20 @@ function summarize(histogram: Histogram): LatencySummary | null {
 
 export class Recorder {
   readonly #histograms = { put: createHistogram(), get: createHistogram() };
+  readonly #serviceHistograms = { put: createHistogram(), get: createHistogram() };
   readonly #errors = new Map<string, number>();
   #recent = createHistogram();
   #errorCount = 0;
 
-  /** @param ns - The time from the operation's scheduled start to its response. */
-  recordSuccess(kind: OperationKind, ns: number): void {
+  /**
+   * @param ns - The time from the operation's scheduled start to its response.
+   * @param serviceNs - In an open loop, the time from sending the operation to its response.
+   */
+  recordSuccess(kind: OperationKind, ns: number, serviceNs?: number): void {
     const sample = toSample(ns);
     this.#histograms[kind].record(sample);
     this.#recent.record(sample);
+    if (serviceNs !== undefined) this.#serviceHistograms[kind].record(toSample(serviceNs));
   }
 
   recordError(error: unknown): void {
@@ -79,10 +87,12 @@ export class Recorder {
     for (const kind of ['put', 'get'] as const) {
       const histogram = this.#histograms[kind];
       if (histogram.count === 0) continue;
+      const serviceLatency = summarize(this.#serviceHistograms[kind]);
       kinds[kind] = {
         operations: histogram.count,
         perSecond: Math.round(histogram.count / seconds),
         latency: summarize(histogram),
+        ...(serviceLatency && { serviceLatency }),
       };
     }
     return { kinds, errors: Object.fromEntries([...this.#errors].sort()) };

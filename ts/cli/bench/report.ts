@@ -1,7 +1,7 @@
 // Builds the result of a benchmark, and formats it as text.
 import { formatCount } from '../../base/format.js';
 import type { BenchPlan } from './plan.js';
-import type { OperationKind, Recorder } from './recorder.js';
+import type { LatencySummary, OperationKind, Recorder } from './recorder.js';
 
 /** The measured period, which excludes the prefill and the warm-up, and the CPU time that the client used in it. */
 export interface MeasuredInterval {
@@ -62,6 +62,12 @@ export function formatDuration(us: number): string {
   return `${(us / 1_000_000).toFixed(2)} s`;
 }
 
+function formatPercentiles({ percentilesUs }: LatencySummary): string {
+  return Object.entries(percentilesUs)
+    .map(([name, value]) => `${name} ${formatDuration(value)}`)
+    .join('  ');
+}
+
 export function renderResult(result: BenchResult): string {
   const { plan } = result;
   const loop = plan.rate > 0 ? `open loop, target ${numberFormat.format(plan.rate)}/s` : 'closed loop';
@@ -72,12 +78,12 @@ export function renderResult(result: BenchResult): string {
   for (const kind of ['put', 'get'] as const satisfies readonly OperationKind[]) {
     const summary = result.kinds[kind];
     if (summary?.latency == null) continue;
-    const { minUs, meanUs, maxUs, percentilesUs } = summary.latency;
-    const percentiles = Object.entries(percentilesUs).map(([name, value]) => `${name} ${formatDuration(value)}`);
+    const { minUs, meanUs, maxUs } = summary.latency;
     lines.push(
       `${kind}  ${numberFormat.format(summary.perSecond)}/s  min ${formatDuration(minUs)}  mean ${formatDuration(meanUs)}  max ${formatDuration(maxUs)}`,
-      `     ${percentiles.join('  ')}`,
+      `     ${formatPercentiles(summary.latency)}`,
     );
+    if (summary.serviceLatency) lines.push(`     ${formatPercentiles(summary.serviceLatency)}  (from sending)`);
   }
   if (result.backlogMax > 0)
     lines.push(

@@ -6,6 +6,10 @@ import { LoadGenerator, prefillKeys } from './load-generator.js';
 import type { BenchPlan } from './plan.js';
 import { Recorder } from './recorder.js';
 import { type BenchResult, buildResult, formatDuration, startInterval } from './report.js';
+import { warmupCondition } from './warmup.js';
+
+/** How often a phase checks whether it is over. It divides a second, so that a phase ends on time. */
+const CHECK_INTERVAL_MS = 250;
 
 /** The progress line on stderr. It is updated every second on a terminal, and printed every ten seconds otherwise. */
 class ProgressLine {
@@ -70,11 +74,17 @@ async function measure(
   const warmupRecorder = new Recorder();
   const loadGenerator = new LoadGenerator(plan, clients, warmupRecorder);
   const running = loadGenerator.run();
-  await showProgressFor('warm-up', plan.warmupSeconds, warmupRecorder, progress, interrupt);
+  await showProgressUntil('warm-up', warmupCondition(plan, warmupRecorder), warmupRecorder, progress, interrupt);
   const recorder = new Recorder();
   loadGenerator.setRecorder(recorder);
   const finishInterval = startInterval();
-  await showProgressFor(plan.workload, plan.seconds, recorder, progress, interrupt);
+  await showProgressUntil(
+    plan.workload,
+    (elapsedMs) => elapsedMs >= plan.seconds * 1_000,
+    recorder,
+    progress,
+    interrupt,
+  );
   const { backlogMax } = loadGenerator;
   const result = buildResult(plan, recorder, finishInterval(), backlogMax);
   loadGenerator.stop();
@@ -82,9 +92,9 @@ async function measure(
   return result;
 }
 
-async function showProgressFor(
+async function showProgressUntil(
   phase: string,
-  seconds: number,
+  isOver: (elapsedMs: number) => boolean,
   recorder: Recorder,
   progress: ProgressLine,
   interrupt: AbortSignal,
@@ -92,16 +102,18 @@ async function showProgressFor(
   const started = performance.now();
   let lastShownAt = started;
   while (!interrupt.aborted) {
-    const remainingMs = started + seconds * 1_000 - performance.now();
-    if (remainingMs <= 0) return;
-    await delay(Math.min(remainingMs, 250), undefined, { signal: interrupt }).catch(() => undefined);
+    const elapsedMs = performance.now() - started;
+    if (isOver(elapsedMs)) return;
+    await delay(CHECK_INTERVAL_MS - (elapsedMs % CHECK_INTERVAL_MS), undefined, { signal: interrupt }).catch(
+      () => undefined,
+    );
     if (!progress.isDue()) continue;
     const { operations, p50Us, p99Us } = recorder.takeRecent();
     const perSecond = Math.round((operations * 1_000) / Math.max(1, performance.now() - lastShownAt));
     lastShownAt = performance.now();
     const elapsed = Math.round((lastShownAt - started) / 1_000);
     progress.show(
-      `${phase} ${elapsed}/${seconds} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}  errors ${recorder.errors}`,
+      `${phase} ${elapsed} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}  errors ${recorder.errors}`,
     );
   }
 }

@@ -19,6 +19,7 @@ interface BenchFlags extends ClientFlags {
   readonly rate: string;
   readonly duration: string;
   readonly warmup: string;
+  readonly warmupOps: string;
   readonly keys: string;
   readonly keySize: string;
   readonly valueSize: string;
@@ -46,6 +47,7 @@ function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): Be
     rate: integerArgument('--rate', flags.rate, 0, 10_000_000),
     seconds: integerArgument('--duration', flags.duration, 1, 86_400),
     warmupSeconds: integerArgument('--warmup', flags.warmup, 0, 86_400),
+    warmupOperations: integerArgument('--warmup-ops', flags.warmupOps, 0, 1_000_000_000),
     keys: integerArgument('--keys', flags.keys, 1, 100_000_000),
     keyBytes: integerArgument('--key-size', flags.keySize, 1, 4_096),
     valueBytes: integerArgument('--value-size', flags.valueSize, 0, 1024 * 1024),
@@ -88,7 +90,8 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
       '0',
     )
     .option('--duration <seconds>', 'duration of the measurement', '10')
-    .option('--warmup <seconds>', 'duration of the warm-up before the measurement', '2')
+    .option('--warmup <seconds>', 'minimum duration of the warm-up before the measurement', '2')
+    .option('--warmup-ops <number>', 'minimum number of successful operations in the warm-up', '0')
     .option('--keys <number>', 'number of distinct keys', '10000')
     .option('--key-size <bytes>', 'size of each key', '16')
     .option('--value-size <bytes>', 'size of each value', '128')
