@@ -45,7 +45,6 @@ const LOAD: Omit<EraftLoadOptions, 'seconds'> = {
   workload: 'put',
   connections: 100,
   inFlight: 10,
-  warmupSeconds: 2,
   keys: 100_000,
   keyBytes: 8,
   valueBytes: 256,

@@ -5,7 +5,7 @@ import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
 import type { Workspace } from '../lib/workspace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES } from './workloads.js';
 
 /** The summary that the tool prints after a run. */
 export interface ToolResult {
@@ -62,12 +62,11 @@ export class EtcdTool {
     await this.#run(FILL_CLIENTS, FILL_CONNECTIONS, ['put', ...PUT_SIZE_ARGS, ...keyArgs]);
   }
 
-  /** Warms up, then measures for approximately `seconds`. */
+  /** Measures for approximately `seconds`. The calibration also serves as the warm-up of a scenario. */
   async load(scenario: Scenario, seconds: number): Promise<LoadMetrics> {
     const name = `${scenario.workload} ${scenario.inFlight}`;
     const estimatedRate = this.#lastRates.get(name) ?? (await this.#calibrate(scenario));
-    const warmup = await this.#runScenario(scenario, estimatedRate * WARMUP_SECONDS);
-    const { metrics } = await this.#runScenario(scenario, warmup.metrics.opsPerSecond * seconds);
+    const { metrics } = await this.#runScenario(scenario, estimatedRate * seconds);
     this.#lastRates.set(name, metrics.opsPerSecond);
     return metrics;
   }

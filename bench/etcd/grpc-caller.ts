@@ -94,9 +94,10 @@ async function run(plan: BenchPlan): Promise<void> {
   const connections = Array.from({ length: plan.connections }, () => new EtcdConnection(endpoint));
   const clients = connections as unknown as KeyValue[];
   if (plan.fill) await prefillKeys(plan, clients, () => undefined);
-  const load = new LoadGenerator(plan, clients, new Recorder());
+  const warmup = new Recorder();
+  const load = new LoadGenerator(plan, clients, warmup);
   const running = load.run();
-  await delay(plan.warmupSeconds * 1_000);
+  while (warmup.operations < (plan.warmupOperations ?? 0) && warmup.errors === 0) await delay(100);
   const recorder = new Recorder();
   load.setRecorder(recorder);
   const endInterval = startInterval();

@@ -2,11 +2,11 @@
 import { fileURLToPath } from 'node:url';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import type { BenchResult } from '../../ts/cli/bench/report.js';
-import { type LoadMetrics, toLoadMetrics } from '../lib/eraft-load.js';
+import { generatorWarmupOperations, type LoadMetrics, toLoadMetrics } from '../lib/eraft-load.js';
 import { CpuMeter } from '../lib/processes.js';
 import type { Workspace } from '../lib/workspace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES } from './workloads.js';
 
 const CALLER_SCRIPT = fileURLToPath(new URL('./grpc-caller.js', import.meta.url));
 
@@ -26,11 +26,16 @@ export class GrpcLoad {
 
   async load(scenario: Scenario, seconds: number): Promise<LoadMetrics> {
     const serverCpu = CpuMeter.of(this.#cluster.pids);
-    const result = await this.#run(scenario, seconds, WARMUP_SECONDS, false).finally(() => serverCpu.stop());
+    const result = await this.#run(
+      scenario,
+      seconds,
+      generatorWarmupOperations(scenario.inFlight, scenario.rate),
+      false,
+    ).finally(() => serverCpu.stop());
     return toLoadMetrics('etcd', result, serverCpu);
   }
 
-  async #run(scenario: Scenario, seconds: number, warmupSeconds: number, fill: boolean): Promise<BenchResult> {
+  async #run(scenario: Scenario, seconds: number, warmupOperations: number, fill: boolean): Promise<BenchResult> {
     const plan: BenchPlan = {
       workload: isPut(scenario) ? 'put' : 'get',
       endpoints: [await this.#cluster.leaderEndpoint()],
@@ -39,7 +44,8 @@ export class GrpcLoad {
       inFlight: scenario.inFlight / scenario.connections,
       rate: scenario.rate ?? 0,
       seconds,
-      warmupSeconds,
+      warmupSeconds: 0,
+      warmupOperations,
       keys: scenario.keys,
       keyBytes: KEY_BYTES,
       valueBytes: VALUE_BYTES,

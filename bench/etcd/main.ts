@@ -9,22 +9,25 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
+  integerParser,
   progressLine,
   runBench,
   runIfMain,
   selectNames,
 } from '../lib/command.js';
+import { type WarmupOptions, warmupOption } from '../lib/eraft-load.js';
 import { UsageError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
-import { cpuMicrosOf, rssBytesOf, waitUntilIdle } from '../lib/processes.js';
+import { privateBytesOf, trackCpuUsage, waitUntilIdle } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { type EtcdSource, findEtcd } from './etcd-programs.js';
 import { type HttpBackendName, type SystemUnderTest, startEraft, startEtcd } from './systems.js';
 import { buildEtcdRow, type EtcdRow, type IdleUsage, renderIdle, renderRows } from './table.js';
-import { buildScenarios, IN_FLIGHT_CHOICES, isPut, type Scenario, WORKLOADS } from './workloads.js';
+import { buildScenarios, IN_FLIGHT_CHOICES, type Scenario, WORKLOADS } from './workloads.js';
 
-interface EtcdOptions extends CommonOptions {
+interface EtcdOptions extends CommonOptions, WarmupOptions {
+  readonly settleSeconds: number;
   readonly server: HttpBackendName;
   readonly inFlight?: readonly number[];
   readonly etcd: EtcdSource;
@@ -35,6 +38,13 @@ const IDLE_SECONDS = 5;
 export async function main(argv: readonly string[]): Promise<number> {
   const description = 'compare three eraft nodes with three etcd members, with all writes synced';
   const command = benchCommand('etcd', description, WORKLOADS, { rounds: 3, seconds: 10 })
+    .addOption(warmupOption())
+    .option(
+      '--settle-seconds <number>',
+      'seconds to wait before the idle cost is measured',
+      integerParser(0, 3_600),
+      30,
+    )
     .option(
       '--in-flight <numbers>',
       `numbers of concurrent callers (comma-separated): ${IN_FLIGHT_CHOICES.join(', ')}`,
@@ -71,7 +81,7 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
     ...(options.server === 'ws' ? [await startEraft(context, 'eraftOnUws', 'uws')] : []),
     await startEtcd(context, programs),
   ];
-  const idle = await measureIdle(systems);
+  const idle = await measureIdle(systems, options.settleSeconds);
   const measured: EtcdRow[] = [];
   for (const scenario of scenarios) measured.push(await measureRow(scenario, systems, options, context));
   const loadGenerator =
@@ -97,13 +107,17 @@ async function bench(options: EtcdOptions, context: BenchContext): Promise<numbe
   return 0;
 }
 
-async function measureIdle(systems: readonly SystemUnderTest[]): Promise<Record<string, IdleUsage>> {
-  await waitUntilIdle(systems.flatMap(({ pids }) => pids));
-  const cpuBefore = systems.map(({ pids }) => cpuMicrosOf(pids));
+/** @param settleSeconds - The time for the startup work to end: a new process compiles code, and later shrinks its heap. */
+async function measureIdle(
+  systems: readonly SystemUnderTest[],
+  settleSeconds: number,
+): Promise<Record<string, IdleUsage>> {
+  await delay(settleSeconds * 1_000);
+  const tracked = systems.map(({ name, pids }) => ({ name, pids, cpuUsages: pids.map(trackCpuUsage) }));
   await delay(IDLE_SECONDS * 1_000);
-  const entries = systems.map(({ name, pids }, i) => {
-    const cpuCores = (cpuMicrosOf(pids) - (cpuBefore[i] ?? 0)) / (IDLE_SECONDS * 1e6);
-    return [name, { rssBytes: pids.map(rssBytesOf), cpuCores }] as const;
+  const entries = tracked.map(({ name, pids, cpuUsages }) => {
+    const cpuCores = cpuUsages.reduce((sum, usage) => sum + usage(), 0);
+    return [name, { privateBytes: pids.map(privateBytesOf), cpuCores }] as const;
   });
   return Object.fromEntries(entries);
 }
@@ -111,11 +125,12 @@ async function measureIdle(systems: readonly SystemUnderTest[]): Promise<Record<
 async function measureRow(
   scenario: Scenario,
   systems: readonly SystemUnderTest[],
-  { rounds, seconds }: EtcdOptions,
+  { rounds, seconds, warmupOps }: EtcdOptions,
   { logProgress }: BenchContext,
 ): Promise<EtcdRow> {
   const pids = systems.flatMap((system) => system.pids);
-  if (!isPut(scenario)) for (const system of systems) await system.fill(scenario.keys);
+  for (const system of systems) await system.fill(scenario.keys);
+  for (const system of systems) await system.warmUp?.(scenario, warmupOps);
   const measurables = systems.map((system) => ({
     name: system.name,
     measure: async () => {

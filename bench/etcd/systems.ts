@@ -1,12 +1,12 @@
 // Runs eraft and etcd through a common interface.
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
-import { fillEraft, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
+import { fillEraft, type LoadMetrics, runEraftLoad, warmUpEraft } from '../lib/eraft-load.js';
 import { EtcdCluster } from './etcd-cluster.js';
 import type { EtcdPrograms } from './etcd-programs.js';
 import { EtcdTool } from './etcd-tool.js';
 import { GrpcLoad } from './grpc-load.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES } from './workloads.js';
 
 export type SystemName = 'eraft' | 'eraftOnUws' | 'etcd';
 /** The library with which eraft serves WebSocket clients: uWebSockets.js, or the `ws` package. */
@@ -17,6 +17,8 @@ export interface SystemUnderTest {
   readonly pids: readonly number[];
   /** Ensures that the system holds at least `keys` keys. */
   fill(keys: number): Promise<void>;
+  /** Runs puts or gets until V8 has optimized the servers' code. etcd is compiled ahead of time, so `fill` suffices. */
+  warmUp?(scenario: Scenario, operations: number): Promise<void>;
   load(scenario: Scenario, seconds: number): Promise<LoadMetrics>;
 }
 
@@ -26,11 +28,19 @@ export async function startEraft(
   backend: HttpBackendName,
 ): Promise<SystemUnderTest> {
   const cluster = await EraftCluster.start(workspace, { nodes: 3, name, flags: ['--server', backend] });
-  const sizes = { keyBytes: KEY_BYTES, valueBytes: VALUE_BYTES, warmupSeconds: WARMUP_SECONDS };
+  const sizes = { keyBytes: KEY_BYTES, valueBytes: VALUE_BYTES };
+  const warmWorkloads = new Set<'put' | 'get'>();
   return {
     name,
     pids: cluster.pids,
     fill: fillOnce(name, (keys) => fillEraft(workspace, cluster, keys, sizes), logProgress),
+    warmUp: async (scenario, operations) => {
+      const workload = isPut(scenario) ? 'put' : 'get';
+      if (warmWorkloads.has(workload)) return;
+      warmWorkloads.add(workload);
+      logProgress(`warming up ${name} with ${operations} ${workload}s`);
+      await warmUpEraft(workspace, cluster, { ...sizes, workload, keys: scenario.keys }, operations);
+    },
     load: (scenario, seconds) =>
       runEraftLoad(workspace, cluster, {
         ...sizes,

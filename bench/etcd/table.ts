@@ -73,16 +73,16 @@ function cells(metrics: LoadRatios, format: (value: number | undefined) => strin
 
 /** The resource usage of a system without load. */
 export interface IdleUsage {
-  /** The resident set size of each process. */
-  readonly rssBytes: readonly number[];
+  /** The private memory of each process. */
+  readonly privateBytes: readonly number[];
   /** The total CPU usage of all processes; 1 is one full core. */
   readonly cpuCores: number;
 }
 
 export function renderIdle(idle: Readonly<Record<string, IdleUsage>>): string {
-  const lines = Object.entries(idle).map(([name, { rssBytes, cpuCores }]) => {
-    const megabytes = rssBytes.map((bytes) => Math.round(bytes / 1e6)).join(', ');
-    return `  ${name}: ${megabytes} MB, ${(cpuCores * 100).toFixed(1)} % of a core in total`;
+  const lines = Object.entries(idle).map(([name, { privateBytes, cpuCores }]) => {
+    const megabytes = privateBytes.map((bytes) => Math.round(bytes / 1e6)).join(', ');
+    return `  ${name}: ${megabytes} MB of private memory, ${(cpuCores * 100).toFixed(2)} % of a core in total`;
   });
   return `idle processes, before any load:\n${lines.join('\n')}\n`;
 }

@@ -8,7 +8,6 @@ export const KEY_BYTES = 8;
 export const VALUE_BYTES = 256;
 /** Puts per second in `put-steady`. The rate is so low that each put finds the servers idle. */
 const STEADY_RATE = 500;
-export const WARMUP_SECONDS = 2;
 
 export interface Scenario {
   readonly workload: Workload;

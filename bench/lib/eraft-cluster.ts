@@ -32,6 +32,7 @@ export interface NodeSummary {
   readonly commitIndex: number;
   readonly appliedIndex: number;
   readonly logBytes: number;
+  readonly storeBytes: number;
 }
 
 interface StatusResponse {

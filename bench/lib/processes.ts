@@ -1,6 +1,6 @@
 // Starts and stops the child processes of a benchmark, and reads their CPU and memory usage from /proc.
 import { type ChildProcess, spawn } from 'node:child_process';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 
 /** /proc reports CPU time in ticks of USER_HZ, which is always 100 per second. */
@@ -155,10 +155,49 @@ export function cpuMicrosOfExitedChildren(): number {
   return (Number(fields[CUTIME]) + Number(fields[CSTIME])) * MICROS_PER_TICK;
 }
 
+/**
+ * Returns a function that reports the CPU usage of a process since this call; 1 is one full core. Unlike `cpuMicrosOf`,
+ * it is precise for small amounts, but it omits threads that have exited in the meantime.
+ */
+export function trackCpuUsage(pid: number): () => number {
+  const [before, startedMs] = [cpuNanosByThread(pid), performance.now()];
+  return () => {
+    let nanos = 0;
+    for (const [thread, total] of cpuNanosByThread(pid)) nanos += total - (before.get(thread) ?? 0);
+    return nanos / 1e6 / (performance.now() - startedMs);
+  };
+}
+
+function cpuNanosByThread(pid: number): Map<string, number> {
+  const nanos = new Map<string, number>();
+  for (const thread of readdirSync(`/proc/${pid}/task`)) {
+    try {
+      nanos.set(thread, Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10));
+    } catch {
+      // The thread has just exited.
+    }
+  }
+  if (nanos.size === 0) throw new ProcessError(`cannot read /proc/${pid}/task/*/schedstat`, '');
+  return nanos;
+}
+
 /** Returns the resident set size of a process. */
 export function rssBytesOf(pid: number): number {
-  const status = readFileSync(`/proc/${pid}/status`, 'utf8');
-  return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1] ?? Number.NaN) * 1024;
+  return procField(pid, 'status', 'VmRSS') * 1024;
+}
+
+/** Returns the resident memory of a process without its mapped files, such as program code, which processes share. */
+export function privateBytesOf(pid: number): number {
+  return procField(pid, 'status', 'RssAnon') * 1024;
+}
+
+/** Returns the bytes that the processes have read from disk. Reads that the page cache has served do not count. */
+export function diskReadBytesOf(pids: readonly number[]): number {
+  return pids.reduce((sum, pid) => sum + procField(pid, 'io', 'read_bytes'), 0);
+}
+
+function procField(pid: number, file: string, name: string): number {
+  return Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(readFileSync(`/proc/${pid}/${file}`, 'utf8'))?.[1]);
 }
 
 /** Samples the CPU time of processes, so that the usage in any interval can be computed later. */

@@ -12,7 +12,7 @@ import {
   runIfMain,
   selectNames,
 } from '../lib/command.js';
-import type { LoadMetrics } from '../lib/eraft-load.js';
+import { type LoadMetrics, type WarmupOptions, warmupOption } from '../lib/eraft-load.js';
 import { renderMachine } from '../lib/machine.js';
 import { waitUntilIdle } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
@@ -32,18 +32,20 @@ import { buildRedisRow, type RedisRow, renderRows } from './table.js';
 
 const KEYS_DEFAULT = 100_000;
 
-interface RedisOptions extends CommonOptions {
+interface RedisOptions extends CommonOptions, WarmupOptions {
   readonly keys: number;
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
   const description = 'compare eraft (one node and three nodes) with Redis using appendfsync always';
-  const command = benchCommand('redis', description, WORKLOADS, { rounds: 3, seconds: 5 }).option(
-    '--keys <number>',
-    'number of distinct keys, all written before the measurement',
-    integerParser(1),
-    KEYS_DEFAULT,
-  );
+  const command = benchCommand('redis', description, WORKLOADS, { rounds: 3, seconds: 5 })
+    .addOption(warmupOption())
+    .option(
+      '--keys <number>',
+      'number of distinct keys, all written before the measurement',
+      integerParser(1),
+      KEYS_DEFAULT,
+    );
   return runBench<RedisOptions>(command, argv, bench);
 }
 
@@ -62,7 +64,10 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
     await startEraftResp(context, programs, 'eraft-3-resp', 3),
     await startRedis(context, programs),
   ];
-  for (const system of systems) await system.fill(options.keys);
+  for (const system of systems) {
+    await system.fill(options.keys);
+    for (const workload of workloads) await system.warmUp(workload, options.keys, options.warmupOps);
+  }
   const measured: RedisRow[] = [];
   for (const scenario of scenarios) measured.push(await measureRow(scenario, systems, options, context));
   const { rounds, seconds, keys } = options;

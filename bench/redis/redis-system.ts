@@ -11,14 +11,7 @@ import { CpuMeter } from '../lib/processes.js';
 import type { Workspace } from '../lib/workspace.js';
 import type { RedisPrograms } from './redis-programs.js';
 import { parseRedisBenchmark } from './redis-tool.js';
-import {
-  CONNECTIONS,
-  type RedisBenchSystem,
-  type Scenario,
-  type SystemName,
-  VALUE_BYTES,
-  WARMUP_SECONDS,
-} from './systems.js';
+import { CONNECTIONS, type RedisBenchSystem, type Scenario, type SystemName, VALUE_BYTES } from './systems.js';
 
 /** Writes keys in the format of redis-benchmark: `key:` followed by twelve digits. */
 const FILL_SCRIPT = `for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', string.format('key:%012d', i), ARGV[3]) end`;
@@ -26,6 +19,7 @@ const FILL_SCRIPT = `for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', string.fo
 const KEYS_PER_FILL_SCRIPT = 10_000;
 /** The size of a short first run, which estimates the operations per second. */
 const PROBE_OPERATIONS = 20_000;
+const WARMUP_PIPELINE = 4;
 
 interface RespServer {
   readonly workspace: Workspace;
@@ -103,6 +97,10 @@ function toBenchSystem(
       const keyCount = await runRedisCli(respServer, ['DBSIZE']);
       if (Number(keyCount) !== keys) throw new BenchError(`filling ${name} failed: DBSIZE returned ${keyCount}`);
     },
+    warmUp: async (workload, keys, operations) => {
+      if (operations > 0)
+        await runRedisBenchmark(respServer, { workload, keys, pipeline: WARMUP_PIPELINE }, operations);
+    },
     load: (scenario, seconds) => runRedisLoad(respServer, scenario, seconds),
   };
 }
@@ -115,7 +113,6 @@ async function runRedisCli({ workspace, programs, port }: RespServer, command: r
 
 async function runRedisLoad(respServer: RespServer, scenario: Scenario, seconds: number): Promise<LoadMetrics> {
   const probe = await runRedisBenchmark(respServer, scenario, PROBE_OPERATIONS * scenario.pipeline);
-  await runRedisBenchmark(respServer, scenario, probe.opsPerSecond * WARMUP_SECONDS);
   return runRedisBenchmark(respServer, scenario, probe.opsPerSecond * seconds);
 }
 

@@ -1,7 +1,7 @@
 // The workloads of `bench:redis`, the interface of its systems, and the system that uses eraft's native protocol.
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
-import { fillEraft, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
+import { fillEraft, type LoadMetrics, runEraftLoad, warmUpEraft } from '../lib/eraft-load.js';
 
 export const WORKLOADS = ['put', 'get'] as const;
 export type Workload = (typeof WORKLOADS)[number];
@@ -10,7 +10,6 @@ export const CONNECTIONS = 50;
 export const VALUE_BYTES = 256;
 /** The same length as the keys of redis-benchmark. */
 export const KEY_BYTES = 16;
-export const WARMUP_SECONDS = 1;
 
 export interface Scenario {
   readonly workload: Workload;
@@ -29,6 +28,7 @@ export interface RedisBenchSystem {
   readonly pids: readonly number[];
   /** Writes every key once. */
   fill(keys: number): Promise<void>;
+  warmUp(workload: Workload, keys: number, operations: number): Promise<void>;
   load(scenario: Scenario, seconds: number): Promise<LoadMetrics>;
 }
 
@@ -46,6 +46,7 @@ export async function startEraft(
       logProgress(`filling ${name} with ${keys} keys`);
       return fillEraft(workspace, cluster, keys, sizes);
     },
+    warmUp: (workload, keys, operations) => warmUpEraft(workspace, cluster, { ...sizes, workload, keys }, operations),
     load: ({ workload, pipeline, keys }, seconds) =>
       runEraftLoad(workspace, cluster, {
         ...sizes,
@@ -53,7 +54,6 @@ export async function startEraft(
         connections: CONNECTIONS,
         inFlight: pipeline,
         seconds,
-        warmupSeconds: WARMUP_SECONDS,
         keys,
       }),
   };

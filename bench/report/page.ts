@@ -2,9 +2,11 @@
 import type { EtcdRow } from '../etcd/table.js';
 import type { Workload } from '../etcd/workloads.js';
 import type { FailoverRow } from '../failover/main.js';
+import { describeDataSet, largeTable } from '../large/table.js';
 import { formatNumber, formatRatio, ratio } from '../lib/report.js';
+import { capacityOf, describeQuota, scaleTable } from '../scale/table.js';
 import { barChart, lineChart } from './charts.js';
-import type { Results } from './results.js';
+import { type Conditions, PARTS, type Results } from './results.js';
 
 const PAGES = ['README.md', 'docs/explanation/benchmarks.md'];
 const SYSTEMS = ['eraft', 'etcd'] as const;
@@ -32,6 +34,8 @@ function renderBlocks(results: Results): Record<string, string> {
     latency: latencyTable([...rowsOf(results, 'put'), ...rowsOf(results, 'put-steady')]),
     failover: failoverTable(results),
     shards: shardsTable(results),
+    scale: `${describeQuota(results.scale.rows)}\n\n${table(...scaleTable(results.scale.rows))}`,
+    large: `${describeDataSet(results.large)}\n\n${table(...largeTable(results.large))}`,
     idle: idleTable(results),
   };
 }
@@ -54,7 +58,7 @@ function renderCharts(results: Results): Record<string, string> {
     ),
     failover: barChart(
       'Median time without a completed write in ms (lower is better)',
-      bySystem(results.failover).map(({ row, system }) => ({
+      bySystem(results.failover.rows).map(({ row, system }) => ({
         group: eventOf(row),
         system,
         value: row[system]?.medianMs ?? Number.NaN,
@@ -62,16 +66,30 @@ function renderCharts(results: Results): Record<string, string> {
     ),
     'throughput-by-shards': barChart(
       'Puts per second from 512 callers (higher is better)',
-      results.shards.map((row) => ({
+      results.shards.rows.map((row) => ({
         group: count(row.shards, 'shard'),
         system: 'eraft',
         value: row.saturated.opsPerSecond,
       })),
     ),
+    'throughput-by-nodes': scaleChart(results),
   };
 }
 
-function describeConditions({ commit, rounds, seconds, etcd: { machine, versions, date } }: Results): string {
+function scaleChart({ scale: { rows } }: Results): string {
+  const label =
+    rows[0]?.quotaCores === undefined
+      ? 'Puts per CPU second of the busiest node'
+      : 'Puts per second with the same CPU quota per node';
+  const bars = rows.map((row) => ({ group: count(row.nodes, 'node'), system: 'eraft', value: capacityOf(row) }));
+  return barChart(`${label} (higher is better)`, bars);
+}
+
+function describeConditions(results: Results): string {
+  const distinct = (name: keyof Conditions): string =>
+    [...new Set(PARTS.map((part) => results[part][name]))].join(' or ');
+  const [commit, rounds, seconds] = [distinct('commit'), distinct('rounds'), distinct('seconds')];
+  const { machine, versions, date } = results.etcd;
   const { cores, cpu, memoryBytes, fileSystem, fdatasyncMs } = machine;
   return [
     `Measured on ${date.slice(0, 10)} at commit ${commit}, with Node ${versions.node} and etcd ${versions.etcd}.`,
@@ -106,14 +124,14 @@ function latencyTable(rows: readonly EtcdRow[]): string {
 function failoverTable({ failover }: Results): string {
   return table(
     ['Event', 'Median, ms', 'Worst, ms', 'Failed writes'],
-    bySystem(failover).map(({ row, system }) => {
+    bySystem(failover.rows).map(({ row, system }) => {
       const { medianMs, worstMs, errors } = row[system] ?? {};
       return [`${eventOf(row)}, ${system}`, medianMs, worstMs, errors?.toString()];
     }),
   );
 }
 
-function shardsTable({ shards: rows }: Results): string {
+function shardsTable({ shards: { rows } }: Results): string {
   return table(
     ['Shards', 'Puts per second', 'Relative to one shard', 'p99 at 5,000 puts per second, ms'],
     rows.map(({ shards, saturated: { opsPerSecond }, steady }) => {
@@ -125,11 +143,11 @@ function shardsTable({ shards: rows }: Results): string {
 
 function idleTable({ etcd: { idle } }: Results): string {
   return table(
-    ['Per node', 'CPU, % of a core', 'Resident memory, MB'],
-    Object.entries(idle).map(([system, { cpuCores, rssBytes }]) => [
+    ['Per node', 'CPU, % of a core', 'Private memory, MB'],
+    Object.entries(idle).map(([system, { cpuCores, privateBytes }]) => [
       system,
-      (100 * cpuCores) / rssBytes.length,
-      Math.max(...rssBytes) / 1e6,
+      (100 * cpuCores) / privateBytes.length,
+      Math.max(...privateBytes) / 1e6,
     ]),
   );
 }

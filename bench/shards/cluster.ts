@@ -1,29 +1,29 @@
-// Helpers for benchmarks on a sharded three-node cluster. A shard is a key range that one Raft group serves.
+// Helpers for benchmarks on a sharded cluster. A shard is a key range that one Raft group serves.
 import { keyAt } from '../../ts/cli/bench/keys.js';
 import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';
-import { EraftCluster } from '../lib/eraft-cluster.js';
-import { cpuMicrosOf, waitUntilIdle } from '../lib/processes.js';
+import { EraftCluster, type EraftClusterOptions } from '../lib/eraft-cluster.js';
+import { trackCpuUsage, waitUntilIdle } from '../lib/processes.js';
 
 export const NODES = [1, 2, 3] as const;
 export const KEY_BYTES = 8;
 /** Long, because the duration of a move or split depends on the amount of data. */
 export const LONG_TIMEOUT_MS = 600_000;
-const IDLE_WAIT_OPTIONS = { maxCpuFraction: 0.1, timeoutMs: 30_000 };
+const IDLE_WAIT_OPTIONS = { timeoutMs: 30_000 };
 
 export interface ShardedCluster {
   readonly cluster: EraftCluster;
   readonly client: Client;
 }
 
-/** Starts a cluster and a client, calls `run`, and then stops both. */
+/** Starts a cluster, by default of three nodes, and a client, calls `run`, and then stops both. */
 export async function withCluster<T>(
   { workspace }: BenchContext,
   name: string,
   run: (shardedCluster: ShardedCluster) => Promise<T>,
-  flags: readonly string[] = [],
+  options: Partial<Pick<EraftClusterOptions, 'nodes' | 'flags'>> = {},
 ): Promise<T> {
-  const cluster = await EraftCluster.start(workspace, { nodes: NODES.length, name, flags });
+  const cluster = await EraftCluster.start(workspace, { nodes: NODES.length, name, ...options });
   try {
     const client = await Client.connect(cluster.endpoints, { timeoutMs: LONG_TIMEOUT_MS });
     try {
@@ -44,7 +44,9 @@ export async function splitEvenly(
   logProgress: BenchContext['logProgress'],
 ): Promise<void> {
   const started = performance.now();
-  for (let i = 1; i < shards; i++) await client.cluster.split(keyAt(Math.floor((i * keys) / shards), KEY_BYTES));
+  // With more than three nodes, the first split reduces the number of replicas to three, which requires `force`.
+  for (let i = 1; i < shards; i++)
+    await client.cluster.split(keyAt(Math.floor((i * keys) / shards), KEY_BYTES), { force: true });
   const ms = performance.now() - started;
   logProgress(`${shards} shards, ${(ms / Math.max(1, shards - 1)).toFixed(1)} ms per split`);
   await waitUntilIdle(cluster.pids, IDLE_WAIT_OPTIONS);
@@ -52,9 +54,7 @@ export async function splitEvenly(
 
 /** Returns the CPU usage of the busiest process over `seconds`, as a percentage of one core. */
 export async function maxCpuPercent(pids: readonly number[], seconds: number): Promise<number> {
-  const readCpuMicros = (): number[] => pids.map((pid) => cpuMicrosOf([pid]));
-  const [before, started] = [readCpuMicros(), performance.now()];
+  const cpuUsages = pids.map(trackCpuUsage);
   await new Promise((resolve) => setTimeout(resolve, seconds * 1_000));
-  const elapsedMicros = (performance.now() - started) * 1_000;
-  return Math.max(...readCpuMicros().map((after, i) => (100 * (after - (before[i] ?? 0))) / elapsedMicros));
+  return 100 * Math.max(...cpuUsages.map((usage) => usage()));
 }

@@ -19,11 +19,11 @@ export const goal = (caseName: string, label: string, unit: Goal['unit'], accept
 };
 
 export const GOALS = {
-  loadSteady: goal('load', 'fixed rate: throughput, many shards / one', '×', 0.7, 0.95),
-  loadP99: goal('load', 'fixed rate: p99, one shard / many', '×', 0.7, 0.95),
-  loadThroughput: goal('load', 'closed loop: throughput, many shards / one', '×', 0.7, 0.95),
+  loadThroughput: goal('load', 'closed loop: throughput, many shards / one', '×', 0.5, 0.8),
+  loadThroughputOfEight: goal('load', 'closed loop: throughput, 8 shards / one', '×', 0.7, 0.95),
+  loadP99: goal('load', 'fixed rate: p99, many shards / one', '×', 2.5, 1.3),
   idleCpu: goal('idle', 'CPU per node, % of a core', ' %', 5, 1),
-  idleMemory: goal('idle', 'memory per group', ' KB', 50, 10),
+  idleMemory: goal('idle', 'private memory per group', ' KB', 50, 10),
   failover: goal('failover', 'time until all groups have a leader / election timeout', '×', 3, 1.5),
   moveGap: goal('move', 'longest time without a write', ' ms', 100, 20),
   moveP99: goal('move', 'p99 of other shards, during / before', '×', 2, 1.2),
@@ -31,6 +31,9 @@ export const GOALS = {
   splitP99: goal('split', 'p99 of other shards, during / before', '×', 2, 1.2),
   restart: goal('restart', 'time until the node serves', ' s', 5, 2),
 } as const;
+
+/** Measured by `bench:scale`. */
+export const SCALE_OUT_GOAL = goal('scale', 'throughput with equal CPU per node, 9 nodes / 3', '×', 2, 2.7);
 
 export interface GoalResult extends Goal {
   readonly value: number;

@@ -1,7 +1,7 @@
 // Compares the same load on clusters with different numbers of shards.
 import type { BenchContext } from '../lib/command.js';
 import type { EraftCluster } from '../lib/eraft-cluster.js';
-import { type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
+import { type LoadMetrics, runEraftLoad, type WarmupOptions, warmUpEraft } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { waitUntilIdle } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
@@ -9,14 +9,14 @@ import { measureInterleaved } from '../lib/rounds.js';
 import { KEY_BYTES, splitEvenly, withCluster } from './cluster.js';
 import { type GOALS, type GoalResult, goalResult } from './goals.js';
 
-export interface LoadOptions {
+export interface LoadOptions extends WarmupOptions {
   readonly shards: number;
   readonly rate: number;
   readonly rounds: number;
   readonly seconds: number;
 }
 
-const KEYS = 10_000;
+const PUTS = { workload: 'put', keys: 10_000, keyBytes: KEY_BYTES, valueBytes: 256 } as const;
 
 export interface ShardCountRow {
   readonly shards: number;
@@ -27,14 +27,17 @@ export interface ShardCountRow {
 }
 
 export async function measureLoad(options: LoadOptions, context: BenchContext): Promise<GoalResult[]> {
-  const [one, many] = await measureShardCounts([1, options.shards], options, context);
-  if (one === undefined || many === undefined) throw new BenchError('no measurements were taken');
+  const shardCounts = [1, 8, options.shards];
+  const rows = await measureShardCounts([...new Set(shardCounts)], options, context);
+  const [one, eight, many] = shardCounts.map((count) => rows.find(({ shards }) => shards === count));
+  if (one === undefined || eight === undefined || many === undefined)
+    throw new BenchError('no measurements were taken');
   const compare = (name: keyof typeof GOALS, a: number, b: number, unit: string): GoalResult =>
     goalResult(name, a / b, `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`);
   return [
-    compare('loadSteady', many.steady.opsPerSecond, one.steady.opsPerSecond, 'puts/s'),
-    compare('loadP99', one.steady.p99Ms, many.steady.p99Ms, 'ms'),
     compare('loadThroughput', many.saturated.opsPerSecond, one.saturated.opsPerSecond, 'puts/s'),
+    compare('loadThroughputOfEight', eight.saturated.opsPerSecond, one.saturated.opsPerSecond, 'puts/s'),
+    compare('loadP99', many.steady.p99Ms, one.steady.p99Ms, 'ms'),
   ];
 }
 
@@ -49,7 +52,8 @@ export function measureShardCounts(
     const shards = shardCounts[clusters.size];
     if (shards !== undefined)
       return withCluster(context, `shards-${shards}`, async (started) => {
-        await splitEvenly(started, shards, KEYS, context.logProgress);
+        await splitEvenly(started, shards, PUTS.keys, context.logProgress);
+        await warmUpEraft(context.workspace, started.cluster, PUTS, options.warmupOps);
         clusters.set(shards, started.cluster);
         return startRemainingAndMeasure();
       });
@@ -66,8 +70,7 @@ async function measurePuts(
   { rounds, seconds, rate }: Omit<LoadOptions, 'shards'>,
   { workspace, logProgress }: BenchContext,
 ): Promise<(shards: number) => LoadMetrics> {
-  const sizes = { keys: KEYS, keyBytes: KEY_BYTES, valueBytes: 256 };
-  const load = { workload: 'put', connections: 8, inFlight: 64, warmupSeconds: 2, seconds, rate, ...sizes } as const;
+  const load = { ...PUTS, connections: 8, inFlight: 64, seconds, rate };
   const systems = [...clusters].map(([shards, cluster]) => ({
     name: String(shards),
     measure: async () => {

@@ -8,6 +8,7 @@ import {
   runBench,
   runIfMain,
 } from '../lib/command.js';
+import { warmupOption } from '../lib/eraft-load.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
 import { CASES, type CaseName, type GoalResult, renderGoalResults } from './goals.js';
@@ -25,6 +26,7 @@ function shardsCommand(): Command {
     'measure the cost of shards: under load, when idle, and during a move, split, node failure or restart',
     CASES,
   )
+    .addOption(warmupOption())
     .option('--rate <number>', 'puts per second (open loop)', integerParser(4, 1_000_000), 5_000)
     .option('--seconds <number>', 'duration of each measurement', integerParser(1, 3_600), 10)
     .option(
@@ -33,7 +35,12 @@ function shardsCommand(): Command {
       integerParser(1, 99),
       3,
     )
-    .option('--shards <number>', 'number of shards in the load case', integerParser(2, 10_000), 64)
+    .option(
+      '--shards <number>',
+      'number of shards that the load case compares with 1 and 8',
+      integerParser(2, 10_000),
+      64,
+    )
     .option(
       '--groups <number>',
       'number of groups in the idle, node failure and restart cases',
@@ -42,7 +49,7 @@ function shardsCommand(): Command {
     )
     .option(
       '--settle-seconds <number>',
-      'seconds to wait before the memory of idle nodes is measured',
+      'seconds to wait before the idle cost is measured',
       integerParser(0, 3_600),
       120,
     )

@@ -5,7 +5,7 @@ import { prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchContext } from '../lib/command.js';
 import type { EraftCluster } from '../lib/eraft-cluster.js';
 import { BenchError } from '../lib/errors.js';
-import { rssBytesOf, waitUntilIdle } from '../lib/processes.js';
+import { privateBytesOf, waitUntilIdle } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
 import { maxCpuPercent, NODES, splitEvenly, withCluster } from './cluster.js';
@@ -15,7 +15,7 @@ import { fillPlan, MIB, VALUE_BYTES } from './plans.js';
 export interface ManyGroupsOptions {
   readonly groups: number;
   readonly seconds: number;
-  /** Seconds to wait before memory is measured. V8 releases its startup memory gradually while a process is idle. */
+  /** Seconds to wait before the idle cost is measured. V8 releases its startup memory gradually while a process is idle. */
   readonly settleSeconds: number;
   /** The size of the log on the node that is restarted. */
   readonly megabytes: number;
@@ -36,10 +36,10 @@ export function measureIdleCost(
     const oneGroup = await measureIdleUsage(shardedCluster.cluster, seconds, settleSeconds);
     await splitEvenly(shardedCluster, groups, KEYS, context.logProgress);
     const manyGroups = await measureIdleUsage(shardedCluster.cluster, seconds, settleSeconds);
-    const memory = [manyGroups, oneGroup].map(({ rssBytes }) => `${formatNumber(rssBytes / MIB)} MiB`);
+    const memory = [manyGroups, oneGroup].map(({ privateBytes }) => `${formatNumber(privateBytes / MIB)} MiB`);
     return [
       goalResult('idleCpu', manyGroups.cpuPercent, `${formatNumber(oneGroup.cpuPercent)} % with one group`),
-      goalResult('idleMemory', (manyGroups.rssBytes - oneGroup.rssBytes) / groups / 1_024, memory.join(' vs ')),
+      goalResult('idleMemory', (manyGroups.privateBytes - oneGroup.privateBytes) / groups / 1_024, memory.join(' vs ')),
     ];
   });
 }
@@ -51,14 +51,14 @@ async function measureIdleUsage(
   cluster: EraftCluster,
   seconds: number,
   settleSeconds: number,
-): Promise<{ cpuPercent: number; rssBytes: number }> {
+): Promise<{ cpuPercent: number; privateBytes: number }> {
   await Promise.all(NODES.map((node) => cluster.stopNode(node)));
   await Promise.all(NODES.map((node) => cluster.startNode(node)));
   await cluster.leaderId();
   await waitUntilIdle(cluster.pids, { timeoutMs: QUIESCE_TIMEOUT_MS });
-  const cpuPercent = await maxCpuPercent(cluster.pids, seconds);
   await delay(settleSeconds * 1_000);
-  return { cpuPercent, rssBytes: median(cluster.pids.map(rssBytesOf)) };
+  const cpuPercent = await maxCpuPercent(cluster.pids, seconds);
+  return { cpuPercent, privateBytes: median(cluster.pids.map(privateBytesOf)) };
 }
 
 /**
@@ -91,7 +91,7 @@ export function measureFailover({ groups }: ManyGroupsOptions, context: BenchCon
     await splitEvenly(shardedCluster, groups, KEYS, context.logProgress);
     return await killAndMeasure(shardedCluster.cluster);
   };
-  return withCluster(context, 'failover', run, flags);
+  return withCluster(context, 'failover', run, { flags });
 }
 
 /** Returns the total number of shards that these nodes lead, according to their own metrics. */
@@ -122,5 +122,5 @@ export function measureRestart({ groups, megabytes }: ManyGroupsOptions, context
     const seconds = (performance.now() - started) / 1_000;
     return [goalResult('restart', seconds, `${groups} groups, ${formatNumber(logBytes / MIB)} MiB of log`)];
   };
-  return withCluster(context, 'restart', run, ['--max-log-bytes', '-1']);
+  return withCluster(context, 'restart', run, { flags: ['--max-log-bytes', '-1'] });
 }

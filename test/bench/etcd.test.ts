@@ -102,7 +102,7 @@ test('with the ws backend, a row also compares it with uWebSockets.js', () => {
 });
 
 test('the idle report shows the memory of each process and their total CPU share', () => {
-  const text = renderIdle({ eraft: { rssBytes: [81_420_288, 77_651_968], cpuCores: 0.044 } });
+  const text = renderIdle({ eraft: { privateBytes: [81_420_288, 77_651_968], cpuCores: 0.044 } });
   assertGolden('idle processes', text);
 });
 

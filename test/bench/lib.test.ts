@@ -8,7 +8,7 @@ import { benchCommand, runBench, selectNames } from '../../bench/lib/command.js'
 import { cachedBuild } from '../../bench/lib/competitors.js';
 import { UsageError } from '../../bench/lib/errors.js';
 import { fileSystemFromMountInfo } from '../../bench/lib/machine.js';
-import { CpuMeter, cpuMicrosOf, rssBytesOf } from '../../bench/lib/processes.js';
+import { CpuMeter, cpuMicrosOf, privateBytesOf, rssBytesOf } from '../../bench/lib/processes.js';
 import { formatNumber, formatRatio, ratio, renderTable } from '../../bench/lib/report.js';
 import { measureInterleaved, median, medianPerMetric } from '../../bench/lib/rounds.js';
 import { Workspace } from '../../bench/lib/workspace.js';
@@ -88,6 +88,8 @@ test('the CPU meter throws if a process exited during the measurement', () => {
 test('the CPU time and memory of the current process can be read', () => {
   assert.ok(cpuMicrosOf([process.pid]) > 0);
   assert.ok(rssBytesOf(process.pid) > 10_000_000);
+  assert.ok(privateBytesOf(process.pid) > 1_000_000);
+  assert.ok(privateBytesOf(process.pid) < rssBytesOf(process.pid));
 });
 
 test('tables align numbers to the right and text to the left', () => {

@@ -13,7 +13,7 @@ test('a short run reports a finite value for every goal', async () => {
   const file = join(tempDir, 'figures.json');
   try {
     // `--shards` is the shard count of the load benchmark, and `--groups` that of the idle, failover and restart ones.
-    const sizeArgs = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
+    const sizeArgs = ['--shards', '8', '--groups', '6', '--megabytes', '2', '--warmup-ops', '0'];
     const loadArgs = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--settle-seconds', '0'];
     assert.equal(await main([...sizeArgs, ...loadArgs, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[] };
@@ -29,7 +29,7 @@ test('a short run reports a finite value for every goal', async () => {
 
 test('a value is rated by whether it reaches the target, only the minimum, or neither', () => {
   // Throughput relative to a single shard: the target is 0.95, and 0.7 is acceptable.
-  const rows = [1, 0.8, 0.5].map((value) => goalResult('loadThroughput', value, ''));
+  const rows = [1, 0.8, 0.5].map((value) => goalResult('loadThroughputOfEight', value, ''));
   assert.deepEqual(rows.map(verdictOf), ['target', 'acceptable', 'missed']);
   assert.deepEqual(
     // The longest pause in writes during a split: the target is 10 ms, and 50 ms is acceptable.
