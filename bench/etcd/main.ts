@@ -43,7 +43,7 @@ export async function main(argv: readonly string[]): Promise<number> {
       '--settle-seconds <number>',
       'seconds to wait before the idle cost is measured',
       integerParser(0, 3_600),
-      30,
+      25,
     )
     .option(
       '--in-flight <numbers>',

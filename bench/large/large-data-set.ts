@@ -17,7 +17,7 @@ import { MIB } from '../shards/plans.js';
 const KEY_FRACTIONS = { cached: 0.05, uncached: 1 };
 export type LargeCase = keyof typeof KEY_FRACTIONS;
 export const LARGE_CASES = Object.keys(KEY_FRACTIONS) as readonly LargeCase[];
-export const LARGE_DEFAULTS = { cacheMegabytes: 32, cases: LARGE_CASES };
+export const LARGE_DEFAULTS = { cacheMegabytes: 16, cases: LARGE_CASES };
 
 export interface LargeOptions extends WarmupOptions {
   readonly cacheMegabytes: number;

@@ -40,7 +40,7 @@ export interface EraftLoadOptions {
 export function warmupOption(): Option {
   return new Option('--warmup-ops <number>', 'operations that warm up each new cluster')
     .argParser(integerParser(0))
-    .default(600_000);
+    .default(400_000);
 }
 
 export interface WarmupOptions {
@@ -58,7 +58,7 @@ export async function warmUpEraft(
   operations: number,
 ): Promise<void> {
   if (operations === 0) return;
-  const fromFewCallers = Math.ceil(operations / 50);
+  const fromFewCallers = Math.ceil(operations / 40);
   const phases = [
     { connections: 4, inFlight: 1, warmupOperations: fromFewCallers },
     { connections: 8, inFlight: 128, warmupOperations: operations - fromFewCallers },
@@ -71,7 +71,7 @@ export async function warmUpEraft(
  * need more operations to run the same code equally often.
  */
 export function generatorWarmupOperations(callers: number, rate = 0): number {
-  return rate > 0 ? 2 * rate : Math.round(2_000 * Math.sqrt(callers));
+  return rate > 0 ? 500 + rate : Math.round(2_000 * Math.sqrt(callers));
 }
 
 /** Writes every key once, by running a short `get` benchmark: `eraft bench` writes all keys before it reads them. */
