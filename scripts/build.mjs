@@ -82,13 +82,13 @@ export async function outdatedLoaderFiles() {
   return Object.entries(files).filter(([path, text]) => readIfExists(join(ROOT, path)) !== text);
 }
 
-/** Bundles the web console into build/ts/console, with the licences of the libraries in the bundle. */
+/** Bundles the web console and the charts of `eraft bench` into build/ts/console, with their libraries' licences. */
 async function bundleConsole() {
   const esbuild = await import('esbuild');
   const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
   await esbuild.build({
     absWorkingDir: join(ROOT, 'ts/console'),
-    entryPoints: ['console.tsx', 'console.css', 'index.html', 'icon.svg'],
+    entryPoints: ['console.tsx', 'console.css', 'index.html', 'icon.svg', 'bench-report.ts', 'bench-report.css'],
     loader: { '.html': 'copy', '.svg': 'copy' },
     outdir: join(BUILD, 'ts/console'),
     bundle: true,

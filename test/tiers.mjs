@@ -84,6 +84,7 @@ const REQUIREMENTS = {
   'embed/disk-full': ['Linux', 'user namespaces'],
   'monitoring/alerts': ['promtool'],
   mutants: ['git'],
+  'console/bench-report': ['Chromium'],
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
   'redis/packages': ['redis-cli'],

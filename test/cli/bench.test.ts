@@ -7,33 +7,16 @@ import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
 import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
-import type { BenchPlan } from '../../ts/cli/bench/plan.js';
+import { DISTRIBUTIONS } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, renderResult, startInterval } from '../../ts/cli/bench/report.js';
+import { Timeline } from '../../ts/cli/bench/timeline.js';
 import { warmupCondition } from '../../ts/cli/bench/warmup.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
-
-const PLAN: BenchPlan = {
-  workload: 'put',
-  endpoints: [],
-  timeoutMs: 1_000,
-  connections: 1,
-  inFlight: 1,
-  rate: 0,
-  seconds: 1,
-  warmupSeconds: 0,
-  keys: 100,
-  keyBytes: 16,
-  valueBytes: 10,
-  distribution: 'uniform',
-  readPercent: 50,
-  consistency: 'linearizable',
-  fill: false,
-  seed: 1,
-};
+import { PLAN } from '../support/bench-plan.js';
 
 test('generated keys are within bounds, deterministic for a seed, and of the requested length', () => {
-  for (const distribution of ['uniform', 'zipf', 'sequential'] as const) {
+  for (const distribution of DISTRIBUTIONS) {
     const draw = (): number[] => {
       const next = keyIndexGenerator(distribution, 50, seededRandom(9));
       return Array.from({ length: 1_000 }, next);
@@ -239,4 +222,20 @@ test('the prefill repeats a put that times out, but gives up after three attempt
   assert.equal(await prefill('ERAFT_TIMEOUT', 2), 1);
   await assert.rejects(prefill('ERAFT_TIMEOUT', 3), { code: 'ERAFT_TIMEOUT' });
   await assert.rejects(prefill('ERAFT_FORBIDDEN', 1), { code: 'ERAFT_FORBIDDEN' });
+});
+
+test('the timeline has one sample per second, and a late sample is averaged over its whole period', () => {
+  const recorder = new Recorder();
+  const timeline = new Timeline(recorder);
+  recorder.recordSuccess('put', 1_000);
+  recorder.recordError(new Error());
+  for (const elapsedMs of [0, 999, 1_000, 1_250]) timeline.sampleIfDue(elapsedMs);
+  for (let i = 0; i < 4; i++) recorder.recordError(new Error());
+  timeline.sampleIfDue(3_000);
+  assert.deepEqual(timeline.samples, [
+    { seconds: 1, perSecond: 1, errorsPerSecond: 1, p50Us: 1, p99Us: 1 },
+    { seconds: 3, perSecond: 0, errorsPerSecond: 2 },
+  ]);
+  recorder.recordSuccess('put', 1_000);
+  assert.deepEqual([recorder.operations, recorder.summary(3).kinds.put?.operations, recorder.operations], [2, 2, 2]);
 });

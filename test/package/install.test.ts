@@ -145,6 +145,16 @@ describe('the installed release packages', () => {
     assert.equal(await runNode(projectDir, 'page.mjs'), `200\n200\n${EXPECTED_OUTPUT}`);
   });
 
+  test('write a benchmark report that contains its chart library', async () => {
+    const bench = `const { address } = await store.serve({ listen: '127.0.0.1:0' });
+      const execFile = (await import('node:util')).promisify((await import('node:child_process')).execFile);
+      const args = 'bench put --rate 50 --duration 2 --warmup 0 --warmup-ops 1 --report report.html --endpoints ' + address;
+      await execFile(process.execPath, ['node_modules/eraft/build/ts/cli/main.js', ...args.split(' ')]);
+      console.log((await import('node:fs')).readFileSync('report.html', 'utf8').includes('uplot'));`;
+    await writeFile(join(projectDir, 'bench.mjs'), ESM_PROGRAM.replace('await store.put', `${bench} await store.put`));
+    assert.equal(await runNode(projectDir, 'bench.mjs'), `true\n${EXPECTED_OUTPUT}`);
+  });
+
   test('run the simulation test of the ledger example', async () => {
     await cp(join(ROOT, 'examples/ledger'), join(projectDir, 'ledger'), { recursive: true });
     // Without NODE_TEST_CONTEXT, the child prints its own test report instead of reporting to this test runner.

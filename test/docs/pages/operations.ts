@@ -4,6 +4,7 @@
 // `takeSnippet(fragment)` returns the page's next unused snippet that contains `fragment`, so read each test next to
 // its page. The regular expression after a command is the output that the command must print.
 import assert from 'node:assert/strict';
+import type { BenchResult } from '../../../ts/cli/bench/report.js';
 import type { Sandbox } from '../sandbox.js';
 import { type DocTests, READY_CHECK, stopAll, type TakeSnippet, votersPattern } from './doc-test.js';
 import { CONFIG_FILE, OperatedCluster } from './operated-cluster.js';
@@ -45,6 +46,23 @@ async function testBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<v
   await restore(1, 2, 4);
 }
 
+async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const { workstation } = await OperatedCluster.deploy(sandbox);
+  // The last occurrence of an option wins, so these shorten the page's commands.
+  const shortened = (fragment: string): string =>
+    `${takeSnippet(fragment)} --duration 1 --warmup 0 --warmup-ops 20 --keys 200 --connections 1 --in-flight 4`;
+  await workstation.run(shortened('bench put'), /closed loop.*no errors/s);
+  await workstation.run(shortened('--rate 5000'), /from sending.*no errors/s);
+  await workstation.run(shortened('--sweep auto'), /^closed loop +[1-9]/m);
+  await workstation.run('grep -c "Latency against throughput" report.html');
+  await workstation.run(shortened('ycsb-e'));
+  const { steps } = JSON.parse(await workstation.run('cat sweep.json')) as { steps: BenchResult[] };
+  assert.deepEqual(
+    steps.map(({ plan, kinds, errors }) => [plan.rate, 'scan' in kinds, errors]),
+    [500, 1_000, 2_000].map((rate) => [rate, true, {}]),
+  );
+}
+
 async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const cluster = await OperatedCluster.deploy(sandbox);
   const { workstation } = cluster;
@@ -78,6 +96,7 @@ async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Prom
 }
 
 export const OPERATIONS_DOC_TESTS: DocTests = {
+  'docs/how-to/operate/load-test.md': testLoadTest,
   'docs/how-to/operate/backup.md': testBackup,
   'docs/how-to/operate/replace-node.md': testReplaceNode,
 

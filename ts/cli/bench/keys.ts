@@ -1,8 +1,31 @@
 // Generates the keys and values of a benchmark. The same seed produces the same sequence.
-import type { BenchPlan, Distribution } from './plan.js';
+import { type BenchPlan, type Distribution, isYcsb, type Workload } from './plan.js';
 
 const ASCII_ZERO = 0x30;
 const ZIPF_THETA = 0.99;
+/** YCSB draws a rank from this many items and hashes it to a key, so the skew does not depend on the key count. */
+const SCRAMBLED_ZIPF_ITEMS = 1e10;
+const ZETA_EXACT_TERMS = 16;
+/** The distinct values of a YCSB workload have about this total size, which is far more than a compressed block. */
+const VALUE_POOL_BYTES = 1024 * 1024;
+const VALUE_POOL_COUNT_MAX = 4_096;
+
+/** Returns the sum of 1 / rank ** theta up to `count`. An integral replaces the later terms, with an error below 0.01%. */
+function zetaOf(count: number): number {
+  const exactTerms = Math.min(count, ZETA_EXACT_TERMS);
+  const integralTo = (rank: number): number => (rank + 0.5) ** (1 - ZIPF_THETA) / (1 - ZIPF_THETA);
+  let sum = integralTo(count) - integralTo(exactTerms);
+  for (let rank = 1; rank <= exactTerms; rank++) sum += 1 / rank ** ZIPF_THETA;
+  return sum;
+}
+
+/** The finalizer of MurmurHash3. It permutes the 32-bit integers, so distinct indexes never share a key. */
+function scramble(index: number): number {
+  let hash = index + 1; // zero would map to itself
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  return (hash ^ (hash >>> 16)) >>> 0;
+}
 
 /**
  * Returns a generator of Zipf-distributed ranks in [0, count), where rank 0 is the most frequent. This is YCSB's
@@ -10,8 +33,7 @@ const ZIPF_THETA = 0.99;
  * Databases, SIGMOD 1994.
  */
 function zipf(count: number, random: () => number): () => number {
-  let zeta = 0;
-  for (let rank = 1; rank <= count; rank++) zeta += 1 / rank ** ZIPF_THETA;
+  const zeta = zetaOf(count);
   const zetaOfTwo = 1 + 0.5 ** ZIPF_THETA;
   const alpha = 1 / (1 - ZIPF_THETA);
   const eta = (1 - (2 / count) ** (1 - ZIPF_THETA)) / (1 - zetaOfTwo / zeta);
@@ -23,8 +45,34 @@ function zipf(count: number, random: () => number): () => number {
   };
 }
 
-/** Returns a generator of key indexes in [0, count). */
-export function keyIndexGenerator(distribution: Distribution, count: number, random: () => number): () => number {
+/** Like `zipf`, but the newest key is the most frequent, and the number of keys may grow. */
+function latest(currentCount: () => number, random: () => number): () => number {
+  let count = currentCount();
+  let nextRank = zipf(count, random);
+  return () => {
+    if (count !== currentCount()) {
+      count = currentCount();
+      nextRank = zipf(count, random);
+    }
+    return count - 1 - nextRank();
+  };
+}
+
+/** Like `zipf`, but the frequent keys are scattered. */
+function scrambledZipf(count: number, random: () => number): () => number {
+  const nextRank = zipf(SCRAMBLED_ZIPF_ITEMS, random);
+  return () => scramble(nextRank()) % count;
+}
+
+/** Returns a generator of key indexes in [0, count). Only `latest` also draws inserted keys, up to `currentCount`. */
+export function keyIndexGenerator(
+  distribution: Distribution,
+  count: number,
+  random: () => number,
+  currentCount = () => count,
+): () => number {
+  if (distribution === 'latest') return latest(currentCount, random);
+  if (distribution === 'scrambled-zipf') return scrambledZipf(count, random);
   if (distribution === 'zipf') return zipf(count, random);
   if (distribution === 'uniform') return () => Math.floor(random() * count);
   let next = 0;
@@ -33,6 +81,14 @@ export function keyIndexGenerator(distribution: Distribution, count: number, ran
     next = (next + 1) % count;
     return index;
   };
+}
+
+/**
+ * Returns the function that maps an index to the number in its key. YCSB hashes the index, so that inserts land all
+ * over the key space instead of at its end.
+ */
+export function keyNumbering(workload: Workload): (index: number) => number {
+  return isYcsb(workload) ? scramble : (index) => index;
 }
 
 /**
@@ -84,4 +140,16 @@ export class KeyBuffer {
  */
 export function randomValue(plan: BenchPlan, random: () => number): Uint8Array {
   return Uint8Array.from({ length: plan.valueBytes }, () => Math.floor(random() * 256));
+}
+
+/** YCSB's records differ from each other, so its workloads cycle through a pool of values. The others repeat one. */
+export function valueGenerator(plan: BenchPlan, random: () => number): () => Uint8Array {
+  if (!isYcsb(plan.workload)) {
+    const value = randomValue(plan, random);
+    return () => value;
+  }
+  const length = Math.min(VALUE_POOL_COUNT_MAX, Math.ceil(VALUE_POOL_BYTES / plan.valueBytes));
+  const values = Array.from({ length }, () => randomValue(plan, random));
+  let next = 0;
+  return () => values[next++ % length] as Uint8Array;
 }

@@ -4,11 +4,12 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { seededRandom } from '../../base/random.js';
-import type { KeyValue, ReadOptions } from '../../client/key-value.js';
-import { KeyBuffer, keyAt, keyIndexGenerator, randomValue } from './keys.js';
+import type { KeyValue } from '../../client/key-value.js';
+import { keyAt, keyNumbering, valueGenerator } from './keys.js';
+import { OperationSource } from './operation-source.js';
 import { Pacer } from './pacer.js';
 import type { BenchPlan } from './plan.js';
-import type { OperationKind, Recorder } from './recorder.js';
+import type { Recorder } from './recorder.js';
 
 const PREFILL_CONCURRENCY = 1_000;
 const PREFILL_ATTEMPTS_MAX = 3;
@@ -31,12 +32,13 @@ export async function prefillKeys(
   clients: readonly Pick<KeyValue, 'put'>[],
   onProgress: (done: number) => void,
 ): Promise<number> {
-  const value = randomValue(plan, seededRandom(plan.seed));
+  const nextValue = valueGenerator(plan, seededRandom(plan.seed));
+  const keyNumber = keyNumbering(plan.workload);
   let next = 0;
   let done = 0;
   const worker = async (client: Pick<KeyValue, 'put'>): Promise<void> => {
     while (next < plan.keys) {
-      await putWithRetries(client, keyAt(next++, plan.keyBytes, plan.spread), value);
+      await putWithRetries(client, keyAt(keyNumber(next++), plan.keyBytes, plan.spread), nextValue());
       done += 1;
       onProgress(done);
     }
@@ -68,11 +70,7 @@ function pickRoundRobin<T>(list: readonly T[], i: number): T {
 export class LoadGenerator {
   readonly #plan: BenchPlan;
   readonly #clients: readonly KeyValue[];
-  readonly #random: () => number;
-  readonly #nextIndex: () => number;
-  readonly #keyBuffer: KeyBuffer;
-  readonly #readOptions: ReadOptions;
-  readonly #value: Uint8Array;
+  readonly #source: OperationSource;
   #recorder: Recorder;
   #stopped = false;
   #inFlight = 0;
@@ -80,15 +78,12 @@ export class LoadGenerator {
   #backlog = 0;
   #backlogMax = 0;
 
-  constructor(plan: BenchPlan, clients: readonly KeyValue[], recorder: Recorder) {
+  /** @param source - The steps of a sweep share one, so that each step inserts new keys. */
+  constructor(plan: BenchPlan, clients: readonly KeyValue[], recorder: Recorder, source = new OperationSource(plan)) {
     this.#plan = plan;
     this.#clients = clients;
     this.#recorder = recorder;
-    this.#random = seededRandom(plan.seed);
-    this.#nextIndex = keyIndexGenerator(plan.distribution, plan.keys, this.#random);
-    this.#keyBuffer = new KeyBuffer(plan.keyBytes, plan.spread);
-    this.#readOptions = { consistency: plan.consistency };
-    this.#value = randomValue(plan, this.#random);
+    this.#source = source;
   }
 
   /** Switches to a new recorder at the end of the warm-up. Operations that are in flight are counted by the new one. */
@@ -101,14 +96,18 @@ export class LoadGenerator {
     return this.#backlogMax;
   }
 
-  /** Resolves after `stop`, once all operations in flight have completed. */
-  async run(): Promise<void> {
+  /**
+   * Resolves after `stop`, once all operations in flight have completed.
+   *
+   * @param onStart - Called when the load begins. An open loop first has to start its pacer thread.
+   */
+  async run(onStart = (): void => {}): Promise<void> {
     const inFlightMax = this.#plan.connections * this.#plan.inFlight;
-    if (this.#plan.rate > 0) await this.#openLoop(inFlightMax);
-    else
-      await Promise.all(
-        Array.from({ length: inFlightMax }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))),
-      );
+    if (this.#plan.rate > 0) return this.#openLoop(inFlightMax, onStart);
+    onStart();
+    await Promise.all(
+      Array.from({ length: inFlightMax }, (_, i) => this.#closedLoop(pickRoundRobin(this.#clients, i))),
+    );
   }
 
   stop(): void {
@@ -119,9 +118,9 @@ export class LoadGenerator {
   async #closedLoop(client: KeyValue): Promise<void> {
     let startNs = nowNs();
     while (!this.#stopped) {
-      const kind = this.#chooseKind();
+      const kind = this.#source.chooseKind();
       try {
-        await this.#sendRequest(client, kind);
+        await this.#source.send(client, kind);
         const endNs = nowNs();
         this.#recorder.recordSuccess(kind, endNs - startNs);
         startNs = endNs;
@@ -137,7 +136,7 @@ export class LoadGenerator {
    * Why:     operation n is due at start + n / rate, and its latency is measured from that time, however late it
    *          starts. At high rates, all operations within `BURST_MS` share one due time.
    */
-  async #openLoop(inFlightMax: number): Promise<void> {
+  async #openLoop(inFlightMax: number, onStart: () => void): Promise<void> {
     const { rate } = this.#plan;
     const burstSize = Math.ceil((rate * BURST_MS) / 1_000);
     const burstNs = (burstSize * 1e9) / rate;
@@ -147,53 +146,45 @@ export class LoadGenerator {
     const startDueOperations = (): void => {
       while (!this.#stopped && startedCount < dueCount && this.#inFlight < inFlightMax) {
         const scheduledNs = startNs + Math.floor(startedCount / burstSize) * burstNs;
-        void this.#runOperation(pickRoundRobin(this.#clients, startedCount), scheduledNs).then(startDueOperations);
+        void this.#runOperation(pickRoundRobin(this.#clients, startedCount), scheduledNs, startDueOperations);
         startedCount += 1;
       }
       this.#backlog = dueCount - startedCount;
       if (this.#backlog > this.#backlogMax) this.#backlogMax = this.#backlog;
     };
-    // The pacer (a precise interval timer) ticks once per burst. If bursts are more than `PACER_INTERVAL_MS_MAX` apart,
-    // the time between them is divided into equal, shorter intervals.
-    const pacer = await Pacer.start(burstNs / 1e6 / Math.ceil(burstNs / 1e6 / PACER_INTERVAL_MS_MAX), () => {
+    const onTick = (): void => {
       dueCount = (Math.floor((nowNs() - startNs) / burstNs) + 1) * burstSize;
       startDueOperations();
-    });
+    };
+    // The pacer (a precise interval timer) ticks once per burst. If bursts are more than `PACER_INTERVAL_MS_MAX` apart,
+    // the time between them is divided into equal, shorter intervals.
+    const pacer = await Pacer.start(burstNs / 1e6 / Math.ceil(burstNs / 1e6 / PACER_INTERVAL_MS_MAX), onTick);
     startNs = pacer.startMs * 1e6;
+    onStart();
+    onTick(); // The first burst is due now, one interval before the pacer's first tick.
     while (!this.#stopped) await sleep(STOP_POLL_MS);
     await pacer.stop();
     // Operations that have not started by now are dropped. They are reported only through `backlogMax`.
     while (this.#inFlight > 0) await sleep(STOP_POLL_MS);
   }
 
-  async #runOperation(client: KeyValue, scheduledNs: number): Promise<void> {
-    const kind = this.#chooseKind();
+  async #runOperation(client: KeyValue, scheduledNs: number, onDone: () => void): Promise<void> {
+    const kind = this.#source.chooseKind();
     this.#inFlight += 1;
     try {
       const sentNs = nowNs();
-      await this.#sendRequest(client, kind);
+      await this.#source.send(client, kind);
       const endNs = nowNs();
       this.#recorder.recordSuccess(kind, endNs - scheduledNs, endNs - sentNs);
     } catch (error) {
       await this.#onError(error);
-    } finally {
-      this.#inFlight -= 1;
     }
-  }
-
-  #sendRequest(client: KeyValue, kind: OperationKind): Promise<unknown> {
-    const key = this.#keyBuffer.encode(this.#nextIndex());
-    return kind === 'put' ? client.put(key, this.#value) : client.get(key, this.#readOptions);
+    this.#inFlight -= 1;
+    onDone();
   }
 
   async #onError(error: unknown): Promise<void> {
     this.#recorder.recordError(error);
     await sleep(PAUSE_AFTER_ERROR_MS);
-  }
-
-  #chooseKind(): OperationKind {
-    const { workload, readPercent } = this.#plan;
-    if (workload !== 'mixed') return workload;
-    return this.#random() * 100 < readPercent ? 'get' : 'put';
   }
 }

@@ -1,10 +1,11 @@
 // Records the results of a benchmark: latencies by operation kind, and error counts by code.
-import { createHistogram, type Histogram } from 'node:perf_hooks';
+import { createHistogram, type Histogram, type RecordableHistogram } from 'node:perf_hooks';
 import { EraftError } from '../../base/errors.js';
 
-export type OperationKind = 'put' | 'get';
+export const OPERATION_KINDS = ['put', 'get', 'insert', 'scan', 'read-modify-write'] as const;
+export type OperationKind = (typeof OPERATION_KINDS)[number];
 
-const PERCENTILES = [50, 90, 95, 99, 99.9, 99.99] as const;
+export const PERCENTILES = [50, 90, 95, 99, 99.9, 99.99] as const;
 
 export interface LatencySummary {
   readonly minUs: number;
@@ -40,11 +41,19 @@ function summarize(histogram: Histogram): LatencySummary | null {
   };
 }
 
+type HistogramsByKind = Record<OperationKind, RecordableHistogram>;
+
+function createHistograms(): HistogramsByKind {
+  return Object.fromEntries(OPERATION_KINDS.map((kind) => [kind, createHistogram()])) as HistogramsByKind;
+}
+
 export class Recorder {
-  readonly #histograms = { put: createHistogram(), get: createHistogram() };
-  readonly #serviceHistograms = { put: createHistogram(), get: createHistogram() };
+  /** Recording is a large part of the generator's cost, so a latency is recorded once, here, and merged on demand. */
+  readonly #unmerged = createHistograms();
+  readonly #histograms = createHistograms();
+  readonly #serviceHistograms = createHistograms();
   readonly #errors = new Map<string, number>();
-  #recent = createHistogram();
+  readonly #recent = createHistogram();
   #errorCount = 0;
 
   /**
@@ -52,9 +61,7 @@ export class Recorder {
    * @param serviceNs - In an open loop, the time from sending the operation to its response.
    */
   recordSuccess(kind: OperationKind, ns: number, serviceNs?: number): void {
-    const sample = toSample(ns);
-    this.#histograms[kind].record(sample);
-    this.#recent.record(sample);
+    this.#unmerged[kind].record(toSample(ns));
     if (serviceNs !== undefined) this.#serviceHistograms[kind].record(toSample(serviceNs));
   }
 
@@ -65,26 +72,43 @@ export class Recorder {
   }
 
   get operations(): number {
-    return this.#histograms.put.count + this.#histograms.get.count;
+    return OPERATION_KINDS.reduce((sum, kind) => sum + this.#histograms[kind].count + this.#unmerged[kind].count, 0);
   }
 
   get errors(): number {
     return this.#errorCount;
   }
 
-  /** Returns the statistics since the previous call, for the progress line, and resets them. */
+  #merge(): void {
+    for (const kind of OPERATION_KINDS) {
+      const unmerged = this.#unmerged[kind];
+      if (unmerged.count === 0) continue;
+      this.#histograms[kind].add(unmerged);
+      this.#recent.add(unmerged);
+      unmerged.reset();
+    }
+  }
+
+  /** Returns the statistics since the previous call, and resets them. */
   takeRecent(): { readonly operations: number; readonly p50Us: number; readonly p99Us: number } {
+    this.#merge();
     const recent = this.#recent;
-    this.#recent = createHistogram();
-    return { operations: recent.count, p50Us: toMicros(recent.percentile(50)), p99Us: toMicros(recent.percentile(99)) };
+    const statistics = {
+      operations: recent.count,
+      p50Us: toMicros(recent.percentile(50)),
+      p99Us: toMicros(recent.percentile(99)),
+    };
+    recent.reset();
+    return statistics;
   }
 
   summary(seconds: number): {
     readonly kinds: Partial<Record<OperationKind, OperationSummary>>;
     readonly errors: Record<string, number>;
   } {
+    this.#merge();
     const kinds: Partial<Record<OperationKind, OperationSummary>> = {};
-    for (const kind of ['put', 'get'] as const) {
+    for (const kind of OPERATION_KINDS) {
       const histogram = this.#histograms[kind];
       if (histogram.count === 0) continue;
       const serviceLatency = summarize(this.#serviceHistograms[kind]);

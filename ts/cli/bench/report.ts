@@ -1,7 +1,9 @@
 // Builds the result of a benchmark, and formats it as text.
 import { formatCount } from '../../base/format.js';
+import { formatTable } from '../io.js';
 import type { BenchPlan } from './plan.js';
-import type { LatencySummary, OperationKind, Recorder } from './recorder.js';
+import type { LatencySummary, Recorder } from './recorder.js';
+import type { TimelineSample } from './timeline.js';
 
 /** The measured period, which excludes the prefill and the warm-up, and the CPU time that the client used in it. */
 export interface MeasuredInterval {
@@ -22,7 +24,11 @@ export interface BenchResult extends MeasuredInterval {
   readonly errors: Readonly<Record<string, number>>;
   /** In an open loop, the largest number of operations that were due but were held back by the in-flight limit. */
   readonly backlogMax: number;
+  readonly timeline?: readonly TimelineSample[];
 }
+
+/** The result of a single run, or those of the steps of a sweep. */
+export type BenchResults = readonly [BenchResult, ...BenchResult[]];
 
 /** Starts a measurement. Returns a function that reports the interval from now until it is called. */
 export function startInterval(): () => MeasuredInterval {
@@ -68,16 +74,32 @@ function formatPercentiles({ percentilesUs }: LatencySummary): string {
     .join('  ');
 }
 
+export function describeLoop({ rate }: BenchPlan): string {
+  return rate > 0 ? `open loop, target ${numberFormat.format(rate)}/s` : 'closed loop';
+}
+
+export function describeLoad(plan: BenchPlan): string {
+  return `${formatCount(plan.connections, 'connection')}, ${plan.inFlight} in flight each, keys of ${plan.keyBytes} B, values of ${plan.valueBytes} B`;
+}
+
+export function describeThroughput({ operations, seconds, perSecond }: BenchResult): string {
+  return `${numberFormat.format(operations)} operations in ${seconds.toFixed(1)} s: ${numberFormat.format(perSecond)}/s`;
+}
+
+export function describeBacklog({ backlogMax }: BenchResult): string {
+  return `fell behind schedule: up to ${numberFormat.format(backlogMax)} operations were queued by the in-flight limit (latencies include the wait)`;
+}
+
+export function describeErrors({ errors }: BenchResult): string {
+  const counts = Object.entries(errors).map(([code, occurrences]) => `${code} ${numberFormat.format(occurrences)}`);
+  return counts.length === 0 ? 'no errors' : `errors: ${counts.join(', ')}`;
+}
+
 export function renderResult(result: BenchResult): string {
   const { plan } = result;
-  const loop = plan.rate > 0 ? `open loop, target ${numberFormat.format(plan.rate)}/s` : 'closed loop';
-  const lines = [
-    `${plan.workload}, ${loop}: ${formatCount(plan.connections, 'connection')}, ${plan.inFlight} in flight each, keys of ${plan.keyBytes} B, values of ${plan.valueBytes} B`,
-    `${numberFormat.format(result.operations)} operations in ${result.seconds.toFixed(1)} s: ${numberFormat.format(result.perSecond)}/s`,
-  ];
-  for (const kind of ['put', 'get'] as const satisfies readonly OperationKind[]) {
-    const summary = result.kinds[kind];
-    if (summary?.latency == null) continue;
+  const lines = [`${plan.workload}, ${describeLoop(plan)}: ${describeLoad(plan)}`, describeThroughput(result)];
+  for (const [kind, summary] of Object.entries(result.kinds)) {
+    if (summary.latency === null) continue;
     const { minUs, meanUs, maxUs } = summary.latency;
     lines.push(
       `${kind}  ${numberFormat.format(summary.perSecond)}/s  min ${formatDuration(minUs)}  mean ${formatDuration(meanUs)}  max ${formatDuration(maxUs)}`,
@@ -85,13 +107,29 @@ export function renderResult(result: BenchResult): string {
     );
     if (summary.serviceLatency) lines.push(`     ${formatPercentiles(summary.serviceLatency)}  (from sending)`);
   }
-  if (result.backlogMax > 0)
-    lines.push(
-      `fell behind schedule: up to ${numberFormat.format(result.backlogMax)} operations were queued by the in-flight limit (latencies include the wait)`,
-    );
-  const errors = Object.entries(result.errors).map(
-    ([code, occurrences]) => `${code} ${numberFormat.format(occurrences)}`,
-  );
-  lines.push(errors.length === 0 ? 'no errors' : `errors: ${errors.join(', ')}`);
+  if (result.backlogMax > 0) lines.push(describeBacklog(result));
+  lines.push(describeErrors(result));
   return `${lines.join('\n')}\n`;
+}
+
+export const SWEEP_PERCENTILES = ['p50', 'p99', 'p99.9'];
+
+/** Returns a heading, and a row for each kind of operation in each step. A step's totals are in its first row. */
+export function sweepTable(results: BenchResults): string[][] {
+  const rows = results.flatMap(({ plan, perSecond, backlogMax, errors, kinds }) => {
+    const errorCount = Object.values(errors).reduce((sum, count) => sum + count, 0);
+    const target = plan.rate > 0 ? numberFormat.format(plan.rate) : 'closed loop';
+    const totals = [target, ...[perSecond, backlogMax, errorCount].map((count) => numberFormat.format(count))];
+    const [first = [], ...others] = Object.entries(kinds).map(([kind, { latency }]) => [
+      kind,
+      ...SWEEP_PERCENTILES.map((name) => formatDuration(latency?.percentilesUs[name] ?? 0)),
+    ]);
+    return [[...totals, ...first], ...others.map((cells) => [...totals.map(() => ''), ...cells])];
+  });
+  return [['target/s', 'achieved/s', 'queued', 'errors', 'operation', ...SWEEP_PERCENTILES], ...rows];
+}
+
+export function renderSweep(results: BenchResults): string {
+  const [{ plan }] = results;
+  return `${plan.workload}, rate sweep: ${describeLoad(plan)}\n${formatTable(sweepTable(results)).join('\n')}\n`;
 }

@@ -1,11 +1,14 @@
-// One run of `eraft bench`: connect, prefill the keys, warm up and measure.
+// One run of `eraft bench`: connect, prefill the keys, then warm up and measure at each rate.
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client, type ClientOptions } from '../../client/client.js';
 import type { Io } from '../io.js';
 import { LoadGenerator, prefillKeys } from './load-generator.js';
-import type { BenchPlan } from './plan.js';
+import { OperationSource } from './operation-source.js';
+import type { BenchPlan, Sweep } from './plan.js';
 import { Recorder } from './recorder.js';
-import { type BenchResult, buildResult, formatDuration, startInterval } from './report.js';
+import { type BenchResult, type BenchResults, buildResult, formatDuration, startInterval } from './report.js';
+import { runSweep } from './sweep.js';
+import { Timeline, type TimelineSample } from './timeline.js';
 import { warmupCondition } from './warmup.js';
 
 /** How often a phase checks whether it is over. It divides a second, so that a phase ends on time. */
@@ -36,12 +39,13 @@ class ProgressLine {
   }
 }
 
-/** Runs the benchmark. Ctrl-C ends it early, and the result so far is returned. */
+/** Runs the benchmark. Ctrl-C ends it early, and the results so far are returned. */
 export async function runBench(
   plan: BenchPlan,
+  sweep: Sweep,
   io: Io,
   credentials: Pick<ClientOptions, 'token' | 'tls'> = {},
-): Promise<BenchResult> {
+): Promise<BenchResults> {
   const clients = await Promise.all(
     Array.from({ length: plan.connections }, () =>
       Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, ...credentials }),
@@ -57,7 +61,9 @@ export async function runBench(
         if (progress.isDue()) progress.show(`filling: ${done} of ${plan.keys} keys`);
       });
     }
-    return await measure(plan, clients, progress, interrupt.signal);
+    const source = new OperationSource(plan);
+    const measureStep = (step: BenchPlan) => measure(step, clients, source, progress, interrupt.signal);
+    return await runSweep(plan, sweep, measureStep, interrupt.signal);
   } finally {
     process.removeListener('SIGINT', onSignal);
     progress.clear();
@@ -68,18 +74,23 @@ export async function runBench(
 async function measure(
   plan: BenchPlan,
   clients: readonly Client[],
+  source: OperationSource,
   progress: ProgressLine,
   interrupt: AbortSignal,
 ): Promise<BenchResult> {
   const warmupRecorder = new Recorder();
-  const loadGenerator = new LoadGenerator(plan, clients, warmupRecorder);
-  const running = loadGenerator.run();
-  await showProgressUntil('warm-up', warmupCondition(plan, warmupRecorder), warmupRecorder, progress, interrupt);
   const recorder = new Recorder();
+  const loadGenerator = new LoadGenerator(plan, clients, warmupRecorder, source);
+  let running: Promise<void> | undefined;
+  await new Promise<void>((resolve, reject) => {
+    running = loadGenerator.run(resolve);
+    running.catch(reject);
+  });
+  await sampleUntil('warm-up', warmupCondition(plan, warmupRecorder), warmupRecorder, progress, interrupt);
   loadGenerator.setRecorder(recorder);
   const finishInterval = startInterval();
-  await showProgressUntil(
-    plan.workload,
+  const timeline = await sampleUntil(
+    plan.rate > 0 ? `${plan.workload} at ${plan.rate}/s` : plan.workload,
     (elapsedMs) => elapsedMs >= plan.seconds * 1_000,
     recorder,
     progress,
@@ -89,31 +100,31 @@ async function measure(
   const result = buildResult(plan, recorder, finishInterval(), backlogMax);
   loadGenerator.stop();
   await running;
-  return result;
+  return { ...result, timeline };
 }
 
-async function showProgressUntil(
+/** Shows the progress of a phase until it is over, and returns its timeline. */
+async function sampleUntil(
   phase: string,
   isOver: (elapsedMs: number) => boolean,
   recorder: Recorder,
   progress: ProgressLine,
   interrupt: AbortSignal,
-): Promise<void> {
+): Promise<TimelineSample[]> {
   const started = performance.now();
-  let lastShownAt = started;
+  const timeline = new Timeline(recorder);
   while (!interrupt.aborted) {
     const elapsedMs = performance.now() - started;
-    if (isOver(elapsedMs)) return;
-    await delay(CHECK_INTERVAL_MS - (elapsedMs % CHECK_INTERVAL_MS), undefined, { signal: interrupt }).catch(
-      () => undefined,
-    );
-    if (!progress.isDue()) continue;
-    const { operations, p50Us, p99Us } = recorder.takeRecent();
-    const perSecond = Math.round((operations * 1_000) / Math.max(1, performance.now() - lastShownAt));
-    lastShownAt = performance.now();
-    const elapsed = Math.round((lastShownAt - started) / 1_000);
-    progress.show(
-      `${phase} ${elapsed} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}  errors ${recorder.errors}`,
-    );
+    timeline.sampleIfDue(elapsedMs);
+    const sample = timeline.samples.at(-1);
+    if (sample && progress.isDue()) progress.show(`${phase} ${formatSample(sample)}  errors ${recorder.errors}`);
+    if (isOver(elapsedMs)) break;
+    const untilNextCheckMs = CHECK_INTERVAL_MS - (elapsedMs % CHECK_INTERVAL_MS);
+    await delay(untilNextCheckMs, undefined, { signal: interrupt }).catch(() => undefined);
   }
+  return timeline.samples;
+}
+
+function formatSample({ seconds, perSecond, p50Us = 0, p99Us = 0 }: TimelineSample): string {
+  return `${seconds} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}`;
 }
