@@ -16,9 +16,9 @@ use eraft_core::command::parse_batch;
 use eraft_core::generated::command::eraft::command as fbs;
 use eraft_core::record::{KIND_COMMANDS, records_without_checksum_check};
 use eraft_core::store::internals::{
-    ChangeLogHead, FORMAT_VERSION, GroupState, KEYSPACE_ID_BYTES, StoredValue, Tombstone,
-    decode_identity_row, decode_stored_results, parse_log_base_key, parse_page, parse_state_key,
-    parse_tombstone_key,
+    CHANGE_LOG_FAMILY, ChangeLogHead, FORMAT_VERSION, GroupState, KEYSPACE_ID_BYTES, StoredValue,
+    Tombstone, decode_identity_row, decode_stored_results, parse_log_base_key, parse_page,
+    parse_state_key, parse_tombstone_key,
 };
 use eraft_core::store::{
     AppliedPosition, ApplyMode, LogBase, MemoryDisk, Store, StoreError, StoreOptions, is_valid_row,
@@ -217,14 +217,21 @@ fn fuzz_read_request(store: &Store, request: &[u8]) -> bool {
     responses.iter().any(Result::is_ok)
 }
 
+fn column_families(db: &rocksdb::DB) -> impl Iterator<Item = &rocksdb::ColumnFamily> {
+    let names = [rocksdb::DEFAULT_COLUMN_FAMILY_NAME, CHANGE_LOG_FAMILY];
+    names.into_iter().map(|name| db.cf_handle(name).unwrap())
+}
+
 /// Replaces the value of one row. The store may report corruption, but must not panic.
 fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
     thread_local!(static BATCHES: Samples = sample_batches());
     let (db, (key, value)) = (store.raw_db(), split_row(bytes).unwrap());
-    let Some(original) = db.get(key).unwrap() else {
+    let found =
+        column_families(db).find_map(|family| Some((family, db.get_cf(family, key).unwrap()?)));
+    let Some((family, original)) = found else {
         return false;
     };
-    db.put(key, value).unwrap();
+    db.put_cf(family, key, value).unwrap();
     let changes = store
         .scanner
         .changes(GROUP, &sample_changes(), &mut Vec::new());
@@ -233,7 +240,7 @@ fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
         matches!(executed, Ok(()) | Err(StoreError::Corrupted { .. })),
         "{executed:?}"
     );
-    db.put(key, original).unwrap();
+    db.put_cf(family, key, original).unwrap();
     changes.is_ok()
 }
 
@@ -279,9 +286,9 @@ fn sample_store() -> Store {
 
 fn sample_rows() -> Samples {
     let store = sample_store();
-    let all = store
-        .raw_db()
-        .iterator(rocksdb::IteratorMode::Start)
+    let db = store.raw_db();
+    let all = column_families(db)
+        .flat_map(|family| db.iterator_cf(family, rocksdb::IteratorMode::Start))
         .flatten();
     all.filter(|(key, value)| is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
         .map(|(key, value)| [&[key.len() as u8], &key[..], &value].concat())

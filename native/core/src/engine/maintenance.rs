@@ -138,11 +138,11 @@ impl MaintenanceScheduler {
         }
         self.written_bytes_at_space_check
             .store(written, Ordering::Relaxed);
-        let unflushed = self.store.flusher.unflushed_bytes();
-        if unflushed >= self.jittered_threshold(self.memtable_bytes) {
+        let flusher = &self.store.flusher;
+        if flusher.largest_memtable_bytes() >= self.jittered_threshold(self.memtable_bytes) {
             self.request_flush();
         }
-        if self.disk_space.check(unflushed) {
+        if self.disk_space.check(flusher.unflushed_bytes()) {
             self.requests.lock().check_space = true;
             self.wake.notify_all();
         }
@@ -330,9 +330,8 @@ impl Maintainer {
         self.snapshots.drop_idle(self.clock.ms(), &flushed);
         // deletes rows that no group owns; a failure is retried next run
         let _ = self.store.collect_garbage();
-        // Adjusts the throttling of RocksDB's own compactions, which are unrelated to log
-        // compaction.
-        self.store.update_compaction_throttle();
+        // Adjusts RocksDB's own compactions, which are unrelated to log compaction.
+        self.store.adjust_compactions();
         self.store_bytes
             .store(self.store.status().bytes, Ordering::Relaxed);
         if flush {

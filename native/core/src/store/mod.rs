@@ -66,6 +66,7 @@ pub use txn::lock_table::TxnLockInfo;
 #[doc(hidden)]
 pub mod internals {
     pub use super::apply::sessions::decode_stored_results;
+    pub use super::db::change_log_family::CHANGE_LOG_FAMILY;
     pub use super::db::database::{FORMAT_VERSION, decode_identity_row};
     pub use super::db::keys::{
         KEYSPACE_ID_BYTES, parse_log_base_key, parse_state_key, parse_tombstone_key,

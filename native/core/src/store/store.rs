@@ -258,9 +258,10 @@ impl Store {
     }
 
     /// Compactions are normally throttled. This lets them run at full speed while RocksDB has too
-    /// many level-0 files. Call this about once per second. Takes a few microseconds.
-    pub fn update_compaction_throttle(&self) {
-        self.database.compaction_urgency.update(&self.database.db);
+    /// many level-0 files. It also has them free the space of old change log pages when that is
+    /// due. Call this about once per second. May write to disk.
+    pub fn adjust_compactions(&self) {
+        self.database.adjust_compactions();
     }
 
     /// Returns statistics for metrics. Takes a few microseconds.

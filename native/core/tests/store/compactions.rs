@@ -133,7 +133,7 @@ fn background_compaction_preserves_the_state() {
         db.apply(overwrites_and_deletes(round));
         db.store.flush().unwrap();
         // A running node calls this periodically, to speed up compactions that fall behind.
-        db.store.update_compaction_throttle();
+        db.store.adjust_compactions();
     }
     let before = db.flush_and_checksum();
     db.wait_for_compaction();

@@ -2,6 +2,7 @@
 
 mod apply_batch;
 mod change_log;
+mod change_log_storage;
 mod commands;
 mod compactions;
 mod concurrent;

@@ -267,7 +267,8 @@ fn a_store_of_another_format_version_is_not_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).unwrap().flush().unwrap();
     // The only row of an empty store holds the format version and the identity.
-    let db = rocksdb::DB::open_default(dir.path()).unwrap();
+    let families = [eraft_core::store::internals::CHANGE_LOG_FAMILY];
+    let db = rocksdb::DB::open_cf(&rocksdb::Options::default(), dir.path(), families).unwrap();
     let first_row = db.iterator(rocksdb::IteratorMode::Start).next();
     let (key, _) = first_row.unwrap().unwrap();
     db.put(key, [&OLD_VERSION.to_le_bytes(), IDENTITY].concat())

@@ -4,6 +4,7 @@
 //! group's keys to a new *child* group. `GROUP` is the id of the initial group.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{
@@ -16,7 +17,7 @@ use super::batches::{
 };
 pub use super::store_helpers::StoreHelpers;
 use super::store_helpers::{WITH_REPLIES, collect_rows};
-use super::stores::open_in_memory;
+use super::stores::{IDENTITY, open_in_memory};
 
 #[derive(Default)]
 pub struct GroupLog {
@@ -66,6 +67,14 @@ impl ShardedStore {
             store: Some(open_in_memory(&disk, StoreOptions::default())),
             disk,
             logs: BTreeMap::from([(GROUP, GroupLog::default())]),
+        }
+    }
+
+    /// Like `new`, with real files and background compactions. `crash_and_replay` is not supported.
+    pub fn on_real_disk(dir: &Path) -> ShardedStore {
+        ShardedStore {
+            store: Some(Store::open(dir, IDENTITY, StoreOptions::default()).unwrap()),
+            ..ShardedStore::new()
         }
     }
 

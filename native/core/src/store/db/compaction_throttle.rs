@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rocksdb::compaction_filter::CompactionFilter;
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::properties::num_files_at_level;
-use rocksdb::{CompactionDecision, DB};
+use rocksdb::{ColumnFamily, CompactionDecision, DB};
 
 /// The numbers of level-0 files at which RocksDB starts a compaction, slows writes down, and stops
 /// writes.
@@ -43,8 +43,9 @@ pub(in crate::store) struct CompactionUrgency(Arc<AtomicBool>);
 impl CompactionUrgency {
     /// Recomputes the flag from the number of level-0 files, and sets it if that number is
     /// unavailable. Takes a few microseconds.
-    pub fn update(&self, db: &DB) {
-        let is_urgent = level0_file_count(db).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
+    pub fn update(&self, db: &DB, family: &ColumnFamily) {
+        let is_urgent =
+            level0_file_count(db, family).is_none_or(|files| files >= L0_UNTHROTTLE_TRIGGER);
         self.0.store(is_urgent, Ordering::Relaxed);
     }
 }
@@ -90,6 +91,9 @@ impl CompactionFilter for ThrottleFilter {
     }
 }
 
-pub(super) fn level0_file_count(db: &DB) -> Option<i32> {
-    db.property_value(num_files_at_level(0)).ok()??.parse().ok()
+pub(super) fn level0_file_count(db: &DB, family: &ColumnFamily) -> Option<i32> {
+    db.property_value_cf(family, num_files_at_level(0))
+        .ok()??
+        .parse()
+        .ok()
 }

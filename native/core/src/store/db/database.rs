@@ -1,18 +1,21 @@
 //! A wrapper around RocksDB. A *row* is one RocksDB key with its value; `keys.rs` describes their
-//! layout. The store uses one column family. RocksDB's own write-ahead log is disabled, because the
-//! Raft log restores unflushed writes after a crash.
+//! layout. All rows are in the default column family, except for those of `change_log_family.rs`.
+//! RocksDB's own write-ahead log is disabled, because the Raft log restores unflushed writes after a
+//! crash.
 
 use std::path::Path;
 
 use rocksdb::{
-    ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator, DEFAULT_COLUMN_FAMILY_NAME,
-    ErrorKind, FlushOptions, PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch,
-    WriteOptions, properties,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
+    DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, FlushOptions, PrefixRange, Range, ReadOptions, ReadTier,
+    Snapshot, WriteBatch, WriteOptions, properties,
 };
 
+use super::change_log_family::{self, BlobGcSwitch, CHANGE_LOG_FAMILY};
 use super::compaction_throttle::{CompactionUrgency, level0_file_count};
 use super::keys::{
-    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, RowRange, keyspace_begin, keyspace_end,
+    IDENTITY_KEY, METADATA_PREFIX, PREFIX_BYTES, RowRange, change_log_page_key,
+    change_log_page_range, group_prefix, is_change_log_page, keyspace_begin, keyspace_end,
 };
 use super::options::{DELETIONS_WINDOW, TABLE_FILE_BYTES};
 use super::write_batch::WriteBatchBuilder;
@@ -21,7 +24,7 @@ use crate::sys;
 use crate::sys::{FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
-pub const FORMAT_VERSION: u32 = 5;
+pub const FORMAT_VERSION: u32 = 6;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -33,11 +36,14 @@ const COMPACTION_BYTES_MAX: u64 = 25 * TABLE_FILE_BYTES;
 /// Tests use an in-memory disk with background compactions disabled, to be deterministic. There,
 /// `flush` runs a compaction itself when there are this many level-0 files.
 const MEMORY_L0_FILES_MAX: i32 = 4;
+/// The number of point tombstones that accompany the range tombstone of a whole change log.
+const DUMMY_PAGE_DELETIONS: u64 = 64;
 
 pub(in crate::store) struct Database {
     pub db: DB,
     /// A shared flag that, while set, lifts the rate limit on compactions.
-    pub compaction_urgency: CompactionUrgency,
+    compaction_urgency: CompactionUrgency,
+    blob_gc: BlobGcSwitch,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
@@ -57,10 +63,12 @@ impl Database {
         options: &StoreOptions,
     ) -> Result<Database, StoreError> {
         let compaction_urgency = CompactionUrgency::default();
-        let database_options = options.rocksdb_options(&compaction_urgency)?;
-        // Opening the column family by name provides the handle that RocksDB's MultiGet needs.
-        let family =
-            ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
+        let rocksdb_options = options.rocksdb_options(&compaction_urgency)?;
+        let database_options = rocksdb_options.database;
+        let families = [
+            ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone()),
+            ColumnFamilyDescriptor::new(CHANGE_LOG_FAMILY, rocksdb_options.change_log_family),
+        ];
         let memory_path = options
             .memory_disk
             .as_ref()
@@ -71,8 +79,9 @@ impl Database {
             let _ = RealFileSystem.create_dir(path);
         }
         let database = Database {
-            db: DB::open_cf_descriptors(&database_options, path, [family])?,
+            db: DB::open_cf_descriptors(&database_options, path, families)?,
             compaction_urgency,
+            blob_gc: BlobGcSwitch::default(),
             write_options: write_options(/* no_slowdown */ false),
             no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
@@ -83,6 +92,26 @@ impl Database {
         database.restrict_permissions();
         database.check_or_write_identity(identity)?;
         Ok(database)
+    }
+
+    fn default_family(&self) -> &ColumnFamily {
+        self.db
+            .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
+            .expect("the store is opened with this column family")
+    }
+
+    pub fn families(&self) -> [&ColumnFamily; 2] {
+        [self.default_family(), change_log_family::handle(&self.db)]
+    }
+
+    /// Returns the column family of the row with this key.
+    pub fn family_of(&self, key: &[u8]) -> &ColumnFamily {
+        match key.split_first_chunk() {
+            Some((prefix, suffix)) if is_change_log_page(prefix, suffix) => {
+                change_log_family::handle(&self.db)
+            }
+            _ => self.default_family(),
+        }
     }
 
     /// Makes the files accessible only to their owner. Called on open and on drop. While the
@@ -144,18 +173,20 @@ impl Database {
         key: &[u8],
         options: &ReadOptions,
     ) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
-        match self.db.get_pinned_opt(key, options) {
+        match self.db.get_pinned_cf_opt(self.family_of(key), key, options) {
             Err(error) if error.kind() == ErrorKind::Incomplete => Err(StoreError::Busy),
             found => Ok(found?),
         }
     }
 
-    /// Returns an iterator over the current rows of a range, positioned at the first one.
+    /// Returns an iterator over the current rows of a range, positioned at the first one. The
+    /// start of the range determines the column family.
     pub fn rows(&self, (from, end): RowRange) -> DBRawIterator<'_> {
+        let family = self.family_of(&from);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
-        let mut rows = self.db.raw_iterator_opt(options);
+        let mut rows = self.db.raw_iterator_cf_opt(family, options);
         rows.seek_to_first();
         rows
     }
@@ -170,19 +201,50 @@ impl Database {
     /// since the last flush.
     pub fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
         if let Some(memory_disk) = &self.memory_disk {
-            let table_bytes = self.int_property(properties::LIVE_SST_FILES_SIZE);
-            memory_disk.check_flush(table_bytes + self.unflushed_bytes())?;
+            memory_disk.check_flush(self.file_bytes() + self.unflushed_bytes())?;
         } else if !self.has_disk_space_for(written_bytes) {
             let reason = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { reason });
         }
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_opt(&options)?;
-        if self.memory_disk.is_some() && level0_file_count(&self.db) >= Some(MEMORY_L0_FILES_MAX) {
-            self.db.compact_range::<&[u8], &[u8]>(None, None);
+        self.db.flush_cfs_opt(&self.families(), &options)?;
+        if self.memory_disk.is_some() {
+            self.compact_memory_disk();
         }
         Ok(())
+    }
+
+    fn compact_memory_disk(&self) {
+        let file_counts = self
+            .families()
+            .map(|family| level0_file_count(&self.db, family));
+        if file_counts
+            .iter()
+            .any(|count| *count >= Some(MEMORY_L0_FILES_MAX))
+        {
+            for family in self.families() {
+                self.db.compact_range_cf::<&[u8], &[u8]>(family, None, None);
+            }
+        }
+    }
+
+    /// Implements `Store::adjust_compactions`.
+    pub fn adjust_compactions(&self) {
+        self.compaction_urgency
+            .update(&self.db, self.default_family());
+        self.blob_gc
+            .update(&self.db, RECLAIM_BYTES_MIN, |live_bytes| {
+                let needed = live_bytes + self.unflushed_bytes() + TABLE_FILE_BYTES;
+                self.memory_disk.is_some()
+                    || sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
+            });
+    }
+
+    /// Returns the size of the table files and blob files.
+    pub(super) fn file_bytes(&self) -> u64 {
+        self.summed_property(properties::LIVE_SST_FILES_SIZE)
+            + change_log_family::blob_bytes(&self.db)
     }
 
     /// Returns true if the disk has enough free space for a flush. After a flush fails for lack of
@@ -215,11 +277,17 @@ impl Database {
     }
 
     pub fn unflushed_bytes(&self) -> u64 {
-        // An empty memtable still reports a nonzero size.
-        match self.int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
-            0 => 0,
-            _ => self.int_property(properties::CUR_SIZE_ALL_MEM_TABLES),
-        }
+        self.unflushed_bytes_by_family().iter().sum()
+    }
+
+    pub(super) fn unflushed_bytes_by_family(&self) -> [u64; 2] {
+        self.families().map(|family| {
+            // An empty memtable still reports a nonzero size.
+            match self.family_property(family, properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
+                0 => 0,
+                _ => self.family_property(family, properties::CUR_SIZE_ALL_MEM_TABLES),
+            }
+        })
     }
 
     /// Returns RocksDB's super version number, which changes with each flush. The call is cheap.
@@ -227,9 +295,23 @@ impl Database {
         self.int_property(properties::CURRENT_SUPER_VERSION_NUMBER)
     }
 
-    /// Returns an integer property of RocksDB, or zero if it is unavailable.
+    /// Returns an integer property of the database or of its default column family.
     pub(super) fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
-        self.db.property_int_value(name).ok().flatten().unwrap_or(0)
+        self.family_property(self.default_family(), name)
+    }
+
+    /// Returns the sum of an integer property over the column families.
+    pub(super) fn summed_property(&self, name: &properties::PropName) -> u64 {
+        let families = self.families().into_iter();
+        families
+            .map(|family| self.family_property(family, name))
+            .sum()
+    }
+
+    /// Returns zero if the property is unavailable.
+    fn family_property(&self, family: &ColumnFamily, name: &properties::PropName) -> u64 {
+        let value = self.db.property_int_value_cf(family, name);
+        value.ok().flatten().unwrap_or(0)
     }
 
     /// Deletes all rows of a keyspace (a numeric key prefix), and removes its SST files
@@ -262,8 +344,28 @@ impl Database {
         if is_large {
             dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
         }
+        let had_pages = self.delete_change_log(begin, end, &mut batch);
         self.write(batch.finish(), /* no_slowdown */ false)?;
-        Ok(is_large)
+        Ok(is_large || (had_pages && change_log_family::blob_bytes(&self.db) >= RECLAIM_BYTES_MIN))
+    }
+
+    /// Adds the deletion of the change log pages in `[begin, end)` to `batch`, and returns true if
+    /// there are any. The range must lie in one keyspace, and contain all of its pages or none.
+    fn delete_change_log(&self, begin: &[u8], end: &[u8], batch: &mut WriteBatchBuilder) -> bool {
+        let keyspace = begin.first_chunk().expect("every row key has a prefix");
+        let keyspace = u32::from_be_bytes(*keyspace);
+        let (pages_begin, pages_end) = change_log_page_range(keyspace);
+        let overlaps = begin < &pages_end[..] && &pages_begin[..] < end;
+        // A page that cannot be read must be deleted too.
+        if !overlaps || matches!(self.has_rows(&pages_begin, &pages_end), Ok(false)) {
+            return false;
+        }
+        batch.delete_page_range(&pages_begin, &pages_end);
+        // As in `delete_rows`, only point tombstones trigger a compaction.
+        for page_number in 0..DUMMY_PAGE_DELETIONS {
+            batch.delete(&group_prefix(keyspace), &change_log_page_key(page_number));
+        }
+        true
     }
 
     /// Returns the approximate size on disk of the rows in `[begin, end)`.

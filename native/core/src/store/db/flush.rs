@@ -104,6 +104,13 @@ impl Flusher {
         self.written_bytes().min(self.database.unflushed_bytes())
     }
 
+    /// Like `unflushed_bytes`, for the column family that has the most. A change log repeats each
+    /// write, so a limit on the sum would double the number of flushes while a group is watched.
+    pub fn largest_memtable_bytes(&self) -> u64 {
+        let [state, change_log] = self.database.unflushed_bytes_by_family();
+        self.written_bytes().min(state.max(change_log))
+    }
+
     /// Flushes and resets `written_bytes`, but does not update the flushed indexes.
     pub(in crate::store) fn flush_memtables(&self) -> Result<(), StoreError> {
         let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);

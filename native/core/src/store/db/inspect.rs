@@ -22,14 +22,15 @@ pub struct StoredGroup {
     pub keys: u64,
     /// The number of client sessions, which deduplicate retried writes.
     pub sessions: u64,
-    /// The uncompressed size of keys and values.
+    /// The uncompressed size of keys and values, without the change log.
     pub bytes: u64,
 }
 
 /// Opens the store read-only and scans every group. Writes no file, not even RocksDB's info log.
 pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
     // The argument controls compaction throttling, which a read-only database does not use.
-    let mut options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
+    let options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
+    let mut options = options.database;
     options.create_if_missing(false);
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| ()));
     let db = DB::open_for_read_only(&options, path, /* error_if_log_file_exists */ false)?;

@@ -25,7 +25,7 @@
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
-//!              "x" page u64                      page of the change log
+//!              "x" page u64                      page of the change log, in its own column family
 //! 3 data       the client's key                  a value (above)
 //! 4 timer      the client's key                  a version 1 value whose revision field is reused
 //!                                                for the time at which the timer is due
@@ -227,6 +227,17 @@ pub(in crate::store) fn change_log_page_key(number: u64) -> [u8; 9] {
     key[0] = CHANGE_LOG_PAGE_TAG;
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
+}
+
+/// Returns true if a row belongs in the change log's column family.
+#[inline]
+pub(super) fn is_change_log_page(prefix: &Prefix, suffix: &[u8]) -> bool {
+    prefix[KEYSPACE_ID_BYTES] == KIND_GROUP && suffix.first() == Some(&CHANGE_LOG_PAGE_TAG)
+}
+
+/// Returns the range of a group's change log pages. They are the last rows of `group_row_range`.
+pub(in crate::store) fn change_log_page_range(group_keyspace: u32) -> RowRange {
+    tagged_row_range(group_keyspace, CHANGE_LOG_PAGE_TAG)
 }
 
 /// Splits a little-endian u64 off the front of `bytes`.

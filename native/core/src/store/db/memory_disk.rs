@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{DB, Env, Options};
 
+use super::change_log_family::CHANGE_LOG_FAMILY;
 use crate::command::limits;
 use crate::store::StoreError;
 
@@ -69,9 +70,10 @@ impl MemoryDisk {
         let copied = MemoryDisk::with_root(self.env.clone(), root, self.copy_count.clone());
         let mut options = Options::default();
         options.set_env(&self.env);
-        let db = DB::open_for_read_only(
+        let db = DB::open_cf_for_read_only(
             &options,
             self.resolve_path(path),
+            [CHANGE_LOG_FAMILY],
             /* error_if_log_file_exists */ false,
         )?;
         // A checkpoint flushes first if RocksDB's WAL is larger than `log_size_for_flush`. A

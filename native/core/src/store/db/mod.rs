@@ -1,6 +1,7 @@
 //! RocksDB itself: its configuration, the layout of keys and values, write batches, flushes and
 //! compactions. Start reading at `keys.rs`.
 
+pub(super) mod change_log_family;
 pub(super) mod compaction_throttle;
 pub(super) mod database;
 pub(super) mod flush;

@@ -6,6 +6,7 @@ use rocksdb::{
     Options,
 };
 
+use super::change_log_family;
 use super::compaction_throttle::{
     CompactionUrgency, L0_COMPACTION_TRIGGER, L0_SLOWDOWN_TRIGGER, L0_STOP_TRIGGER,
 };
@@ -100,12 +101,18 @@ impl Default for StoreOptions {
     }
 }
 
+pub(super) struct RocksDbOptions {
+    /// The options of the database and of its default column family.
+    pub database: Options,
+    pub change_log_family: Options,
+}
+
 impl StoreOptions {
     /// Builds the RocksDB options. `urgency` is the flag that turns compaction throttling off.
-    pub(in crate::store) fn rocksdb_options(
+    pub(super) fn rocksdb_options(
         &self,
         urgency: &CompactionUrgency,
-    ) -> Result<Options, StoreError> {
+    ) -> Result<RocksDbOptions, StoreError> {
         // The `rocksdb` crate has no setters for these two options:
         // - A flush at shutdown is unnecessary, because the Raft log has the data.
         // - `uncache_aggressiveness` evicts the cached blocks of a deleted file at once. Otherwise
@@ -115,6 +122,11 @@ impl StoreOptions {
             "avoid_flush_during_shutdown=true;uncache_aggressiveness=230",
         )?;
         options.create_if_missing(true);
+        options.create_missing_column_families(true);
+        // Keeps the column families consistent without a WAL (see `change_log_family.rs`).
+        options.set_atomic_flush(true);
+        // The column families share the memory that one of them may use alone.
+        options.set_db_write_buffer_size(3 * self.memtable_bytes);
         options.set_paranoid_checks(true);
         if let Some(memory_disk) = &self.memory_disk {
             options.set_env(&memory_disk.env);
@@ -145,7 +157,8 @@ impl StoreOptions {
         // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         self.configure_memtables_and_levels(&mut options);
-        options.set_block_based_table_factory(&self.table_options());
+        let table_options = self.table_options();
+        options.set_block_based_table_factory(&table_options);
         // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
         // statistics.
         options.set_log_level(LogLevel::Warn);
@@ -153,10 +166,28 @@ impl StoreOptions {
         options.set_max_log_file_size(4 * MIB as usize);
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
-        Ok(options)
+        Ok(RocksDbOptions {
+            database: options,
+            change_log_family: self.change_log_options(&table_options),
+        })
     }
 
-    fn configure_memtables_and_levels(&self, options: &mut Options) {
+    fn change_log_options(&self, table_options: &BlockBasedOptions) -> Options {
+        let mut options = Options::default();
+        self.configure_write_buffers(&mut options);
+        options.set_disable_auto_compactions(self.memory_disk.is_some());
+        // Level-0 files accumulate here too while the default family occupies the compaction thread.
+        options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
+        options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
+        options.set_block_based_table_factory(table_options);
+        options.set_compression_type(self.compression_type());
+        options.set_blob_compression_type(self.compression_type());
+        change_log_family::configure(&mut options);
+        options
+    }
+
+    /// Returns the size at which RocksDB flushes a memtable by itself.
+    fn configure_write_buffers(&self, options: &mut Options) -> usize {
         // `crate::engine` starts a flush at `memtable_bytes`, after checking the free disk space.
         // RocksDB's own limit is twice that, and is only a fallback: RocksDB does not check the
         // space, and rejects writes for seconds after a flush finds the disk full.
@@ -168,6 +199,11 @@ impl StoreOptions {
         };
         options.set_write_buffer_size(write_buffer_bytes);
         options.set_max_write_buffer_number(write_buffer_count);
+        write_buffer_bytes
+    }
+
+    fn configure_memtables_and_levels(&self, options: &mut Options) {
+        let write_buffer_bytes = self.configure_write_buffers(options);
         // With a Bloom filter of 2% of `memtable_bytes`, most lookups of absent keys avoid
         // searching the memtable.
         options.set_memtable_whole_key_filtering(true);
@@ -182,11 +218,15 @@ impl StoreOptions {
         options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_max_bytes_for_level_base(512 * MIB);
         options.set_target_file_size_base(TABLE_FILE_BYTES);
-        options.set_compression_type(match self.compression {
+        options.set_compression_type(self.compression_type());
+    }
+
+    fn compression_type(&self) -> DBCompressionType {
+        match self.compression {
             Compression::None => DBCompressionType::None,
             Compression::Lz4 => DBCompressionType::Lz4,
             Compression::Zstd => DBCompressionType::Zstd,
-        });
+        }
     }
 
     pub(in crate::store) fn row_cache_bytes(&self) -> usize {

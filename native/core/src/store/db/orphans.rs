@@ -3,7 +3,7 @@
 //! data that a snapshot has replaced. Rows are grouped by *keyspace*, the numeric prefix of their
 //! keys.
 
-use rocksdb::DB;
+use rocksdb::DBRawIterator;
 use rustc_hash::FxHashSet;
 
 use super::keys::{
@@ -17,9 +17,9 @@ const METADATA_KEYSPACE: u32 = 0;
 
 /// Returns a (keyspace id, range) pair for each range of orphaned rows. The range is `None` if the
 /// whole keyspace is orphaned. `groups` has the id and state of each group. Costs one seek per
-/// range, and does not scan the rows.
+/// range, and does not scan `rows`, which are those of one column family.
 pub(in crate::store) fn find_orphans(
-    db: &DB,
+    mut rows: DBRawIterator<'_>,
     groups: &[(u32, GroupState)],
 ) -> Result<Vec<(u32, Option<RowRange>)>, StoreError> {
     let states = groups.iter().map(|(_, state)| state);
@@ -38,7 +38,6 @@ pub(in crate::store) fn find_orphans(
         .collect();
     owned_ranges.sort_unstable();
     let mut orphans = Vec::new();
-    let mut rows = db.raw_iterator();
     rows.seek(keyspace_end(METADATA_KEYSPACE));
     while let Some(key) = rows.key() {
         let Some((&id_bytes, _)) = key.split_first_chunk::<KEYSPACE_ID_BYTES>() else {

@@ -7,7 +7,7 @@ use super::database::Database;
 /// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// The size of RocksDB's live SST files.
+    /// The size of RocksDB's live SST and blob files.
     pub bytes: u64,
     pub memtable_bytes: u64,
     /// The memory that the block cache uses.
@@ -31,8 +31,8 @@ pub(in crate::store) fn status(
 ) -> StoreStatus {
     let read_property = |name: &rocksdb::properties::PropName| database.int_property(name);
     StoreStatus {
-        bytes: read_property(properties::LIVE_SST_FILES_SIZE),
-        memtable_bytes: read_property(properties::CUR_SIZE_ALL_MEM_TABLES),
+        bytes: database.file_bytes(),
+        memtable_bytes: database.summed_property(properties::CUR_SIZE_ALL_MEM_TABLES),
         cache_bytes: read_property(properties::BLOCK_CACHE_USAGE),
         keys_estimate: read_property(properties::ESTIMATE_NUM_KEYS),
         compactions_running: read_property(properties::NUM_RUNNING_COMPACTIONS),

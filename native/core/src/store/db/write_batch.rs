@@ -7,6 +7,8 @@
 //! delete: | 0 | varint key length | key |
 //! range:  | 15 | varint length | start key | varint length | exclusive end key |
 //! ```
+//! A record for the change log's column family has the tag 5, 4 or 14, followed by the family's id.
+//!
 //! The layout comes from RocksDB's `db/write_batch.cc`. It is stable because RocksDB stores it in
 //! its own write-ahead log.
 //!
@@ -17,7 +19,8 @@ use std::ops::Range;
 
 use rocksdb::WriteBatch;
 
-use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix};
+use super::change_log_family::CHANGE_LOG_FAMILY_ID;
+use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page};
 use super::value::StoredValue;
 use crate::store::apply::overlay::Overlay;
 
@@ -25,6 +28,9 @@ const COUNT_OFFSET: usize = 8;
 const HEADER_BYTES: usize = 12;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
+const TAG_FAMILY_DELETE: u8 = 4;
+const TAG_FAMILY_PUT: u8 = 5;
+const TAG_FAMILY_DELETE_RANGE: u8 = 14;
 const TAG_DELETE_RANGE: u8 = 15;
 /// The most buffer capacity that `start` keeps for the next batch.
 const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -84,7 +90,7 @@ impl WriteBatchBuilder {
         self.bytes.len()
     }
 
-    /// Returns the number of deleted keys, not counting those of `delete_range`.
+    /// Returns the number of deleted keys, not counting change log pages and `delete_range`.
     pub fn deletions(&self) -> u32 {
         self.deletions
     }
@@ -106,7 +112,10 @@ impl WriteBatchBuilder {
     /// `value`.
     #[inline]
     pub fn put(&mut self, prefix: &Prefix, key: &[u8], header: &[u8], value: &[u8]) {
-        self.begin_record(TAG_PUT, prefix, key);
+        match is_change_log_page(prefix, key) {
+            true => self.begin_record(&[TAG_FAMILY_PUT, CHANGE_LOG_FAMILY_ID], prefix, key),
+            false => self.begin_record(&[TAG_PUT], prefix, key),
+        }
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(value);
@@ -125,14 +134,27 @@ impl WriteBatchBuilder {
 
     #[inline]
     pub fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
+        if is_change_log_page(prefix, key) {
+            return self.begin_record(&[TAG_FAMILY_DELETE, CHANGE_LOG_FAMILY_ID], prefix, key);
+        }
         self.deletions += 1;
-        self.begin_record(TAG_DELETE, prefix, key);
+        self.begin_record(&[TAG_DELETE], prefix, key);
     }
 
-    /// Deletes all keys in `[from, end)`. Unlike in `put`, the bounds are full RocksDB keys.
+    /// Deletes all keys in `[from, end)`, except for change log pages. Unlike in `put`, the bounds
+    /// are full RocksDB keys.
     pub fn delete_range(&mut self, from: &[u8], end: &[u8]) {
+        self.add_range_record(&[TAG_DELETE_RANGE], from, end);
+    }
+
+    /// Deletes the change log pages in `[from, end)`.
+    pub fn delete_page_range(&mut self, from: &[u8], end: &[u8]) {
+        self.add_range_record(&[TAG_FAMILY_DELETE_RANGE, CHANGE_LOG_FAMILY_ID], from, end);
+    }
+
+    fn add_range_record(&mut self, tag: &[u8], from: &[u8], end: &[u8]) {
         self.count += 1;
-        self.bytes.push(TAG_DELETE_RANGE);
+        self.bytes.extend_from_slice(tag);
         for key in [from, end] {
             push_varint(&mut self.bytes, key.len());
             self.bytes.extend_from_slice(key);
@@ -140,9 +162,9 @@ impl WriteBatchBuilder {
     }
 
     #[inline]
-    fn begin_record(&mut self, tag: u8, prefix: &Prefix, key: &[u8]) {
+    fn begin_record(&mut self, tag: &[u8], prefix: &Prefix, key: &[u8]) {
         self.count += 1;
-        self.bytes.push(tag);
+        self.bytes.extend_from_slice(tag);
         push_varint(&mut self.bytes, prefix.len() + key.len());
         self.bytes.extend_from_slice(prefix);
         self.bytes.extend_from_slice(key);

@@ -185,7 +185,7 @@ impl ReadSnapshot {
     }
 
     /// Returns the rows of a range as clients see them, which includes any pending rows. The range
-    /// must not end before its start.
+    /// must not end before its start, which determines the column family.
     pub(in crate::store) fn rows(
         &self,
         (from, end): RowRange,
@@ -195,9 +195,10 @@ impl ReadSnapshot {
         let pending = self.pending_rows.as_ref();
         let pending = pending.map(|rows| rows.range(from.clone()..end.clone()));
         options.set_snapshot(&self.inner.snapshot.snapshot);
+        let family = self.database().family_of(&from);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
-        let stored = self.database().db.raw_iterator_opt(options);
+        let stored = self.database().db.raw_iterator_cf_opt(family, options);
         Rows::new(stored, pending.unwrap_or_default(), reverse)
     }
 

@@ -3,7 +3,7 @@
 
 use rocksdb::ReadOptions;
 
-use crate::store::db::keys::{KEYSPACE_ID_BYTES, RowRange};
+use crate::store::db::keys::{KEYSPACE_ID_BYTES, RowRange, change_log_page_range};
 use crate::store::read::read_snapshot::ReadSnapshot;
 use crate::store::{AppliedPosition, KeyRange, StoreError};
 
@@ -18,12 +18,10 @@ pub struct Export {
 
 impl Export {
     pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
-        let remaining_ranges = snapshot
-            .descriptor()
-            .row_ranges()
-            .into_iter()
-            .rev()
-            .collect();
+        let [group_rows, data_rows, timers] = snapshot.descriptor().row_ranges();
+        // The pages are in another column family, so reading `group_rows` does not return them.
+        let pages = change_log_page_range(snapshot.descriptor().group_keyspace.id());
+        let remaining_ranges = vec![timers, data_rows, pages, group_rows];
         Export {
             snapshot,
             remaining_ranges,

@@ -141,7 +141,11 @@ impl PublishedState {
         };
         // Queue the rows that no group owns for deletion. A keyspace is a numeric prefix of RocksDB
         // keys. Each group has one for its data, and one for its client sessions and other state.
-        for (keyspace_id, rows) in find_orphans(&database.db, &groups)? {
+        let mut orphans = Vec::new();
+        for family in database.families() {
+            orphans.extend(find_orphans(database.db.raw_iterator_cf(family), &groups)?);
+        }
+        for (keyspace_id, rows) in orphans {
             let keyspace = published.keyspaces.register_existing(keyspace_id);
             published.keyspaces.add_garbage(Garbage {
                 keyspace,

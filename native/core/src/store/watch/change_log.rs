@@ -2,7 +2,8 @@
 //! fixed-size pages among the group's RocksDB rows, so it is identical on all replicas, survives
 //! restarts and is included in snapshots. A *position* is a byte offset in the stream, and a
 //! separate header row, the *head*, holds the stream's bounds. All times are log time, the
-//! replicated clock that each Raft entry carries.
+//! replicated clock that each Raft entry carries. The pages have their own column family (see
+//! `db/change_log_family.rs`).
 //!
 //! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
 //! watchers pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
