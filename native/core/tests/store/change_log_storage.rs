@@ -120,10 +120,10 @@ fn pages_are_written_once_and_their_files_are_deleted_when_recording_stops() {
     let mut shards = ShardedStore::on_real_disk(dir.path());
     shards.watch_from_now(GROUP);
     for _ in 0..2 {
-        overwrite(&mut shards, GROUP, 32);
+        overwrite(&mut shards, GROUP, 128);
         let flusher = &shards.store().flusher;
-        assert!(flusher.unflushed_bytes() >= 4 * MIB);
-        assert!(flusher.largest_memtable_bytes() < 4 * MIB);
+        assert!(flusher.unflushed_bytes() >= 16 * MIB);
+        assert!(flusher.largest_memtable_bytes() < 16 * MIB);
         shards.flush();
     }
     let files = blob_files(dir.path());
