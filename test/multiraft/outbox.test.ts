@@ -202,3 +202,17 @@ test('the buffer of a disk read is reused only after the network has released it
   readOne(5);
   assert.equal(fixture.tails[4]?.part.buffer, fixture.tails[3]?.part.buffer);
 });
+
+test("adjacent records reach the network as one buffer, which excludes other peers' records", () => {
+  const fixture = new Fixture();
+  fixture.outbox.add(fixture.source, [append(2, 1, 1), append(2, 2, 2), append(3, 7, 7), append(2, 3, 3)]);
+  fixture.outbox.flush();
+  assert.deepEqual(
+    fixture.tails.map(({ part }) => part.length / ENTRY_BYTES),
+    [2, 1, 1],
+  );
+  assert.deepEqual(
+    fixture.sent.map(({ tail }) => tail),
+    ['<1><2><3>', '<7>'],
+  );
+});

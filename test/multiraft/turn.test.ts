@@ -259,3 +259,27 @@ test('the applier reports backpressure while more than four executions are pendi
   assert.equal(applier.isBehind, false);
   applier.stop();
 });
+
+test('the apply delay grows with the number of busy groups, up to four times applyIdleMs', () => {
+  const time = new VirtualTime();
+  const timer = new CoalescingTimer(new ProcessClock(time));
+  let now = 0;
+  /** Commits an entry in each group, and returns the time until they are due, in steps of 10 ms. */
+  const delayWith = (groups: number): number => {
+    let dueCount = 0;
+    for (let group = 1; group <= groups; group++) {
+      const applier = new Applier({} as StateMachine, group, 0, DEFAULT_NODE_LIMITS, () => dueCount++, timer);
+      applier.allowUpTo(1, 1);
+      applier.run(() => false);
+    }
+    const start = now;
+    while (dueCount < groups) {
+      now += 10;
+      time.runTo(now);
+    }
+    return now - start;
+  };
+  // Each delay depends on the number of groups in the round before it.
+  const factors = [15, 16, 64, 1, 1].map((groups) => Math.round(delayWith(groups) / DEFAULT_NODE_LIMITS.applyIdleMs));
+  assert.deepEqual(factors, [1, 1, 2, 4, 1]);
+});

@@ -69,11 +69,14 @@ export interface NodeLimits {
    * 4 MiB, or 256 KiB if several processes share the data directory (the `shared` option).
    */
   readonly applyLagBytesMax: number;
-  /** The longest time that an entry waits to be applied in bulk. Default: 50 ms. */
+  /**
+   * How long an entry waits to be applied in bulk; up to four times as long while 16 or more shards are busy. Default:
+   * 50 ms.
+   */
   readonly applyIdleMs: number;
   /**
    * How long messages to followers that are not needed for a quorum are delayed, to batch them. Zero disables the
-   * delay. Default: 5 ms.
+   * delay. While four or more shards are busy, committed entries wait up to nine times as long. Default: 5 ms.
    */
   readonly followerDelayMs: number;
   /** How long a node may be unreachable before its shards and its vote move to other nodes. Default: 600,000 ms. */

@@ -30,6 +30,7 @@ import type { KnownMembers } from './membership/recovery-quorum.js';
 import { type NodeLimits, type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
+import { DeferredFlush, type DeferredFollowerTimers, type SharedDeferrals } from './peers/deferred-followers.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
@@ -49,13 +50,11 @@ export interface ReplicaScheduler {
 }
 
 /** Each timer runs the callbacks of all replicas together, so that they share disk writes and network messages. */
-export interface ReplicaTimers {
+export interface ReplicaTimers extends DeferredFollowerTimers {
   /** Triggers the deferred write of committed entries to RocksDB. */
   readonly apply: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
   readonly commitNotice: CoalescingTimer;
-  /** Sends entries to the followers that were not needed for a quorum. */
-  readonly deferredFollower: CoalescingTimer;
 }
 
 export interface ReplicaOptions {
@@ -73,6 +72,7 @@ export interface ReplicaOptions {
   readonly wallClocks: WallClocks;
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
+  readonly sharedDeferrals: SharedDeferrals;
   readonly logUsage: LogUsage;
   readonly diskHealthLog: DiskHealthLog;
   readonly createSnapshotManager: (target: SnapshotTarget) => SnapshotManager;
@@ -141,6 +141,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #confEntries: ConfEntries;
   /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
+  readonly #deferredFlush: DeferredFlush;
   readonly #compactor: LogCompactor;
   readonly #diskHealth: DiskHealthMonitor;
   /** Detects implausibly high terms in peers' messages. */
@@ -175,6 +176,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     const raft = new RaftNode(this.#raftConfig(tickMs, confEntries), initialState);
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
+    this.#deferredFlush = new DeferredFlush(raft, timers, limits.followerDelayMs, schedule);
     this.#confEntries = confEntries;
     this.#proposals = proposals;
     this.#raft = raft;
@@ -231,6 +233,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       laggingGroupCount: laggingFollowers.laggingGroupCount,
       // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
       isThrifty: () => limits.followerDelayMs > 0 && this.#appliedObserver === null,
+      sharedDeferral: this.#options.sharedDeferrals.get,
       mayBeTransferee: (member) => !confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
@@ -263,6 +266,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#isStopped = true;
     this.#applier.stop();
     this.#commitPiggyback.stop();
+    this.#deferredFlush.stop();
   }
 
   // ---- State. `ReplicaView` documents the members that the service uses.
@@ -750,15 +754,14 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
   processReady(): void {
-    const { outbox, timers, limits } = this.#options;
-    outbox.add(this, this.#commitPiggyback.takeDue());
+    this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
     while (this.#raft.hasReady()) {
       const ready = this.#raft.ready();
       if (ready.noopEntry !== null) this.#proposer.onBecomeLeader(ready.noopEntry);
       if (!this.#handleReady(ready)) return;
     }
-    if (this.#raft.hasDeferred) timers.deferredFollower.schedule(this.#sendToDeferredFollowers, limits.followerDelayMs);
+    if (!this.#isStopped) this.#deferredFlush.schedule();
   }
 
   /**
@@ -805,16 +808,6 @@ export class Replica implements ReplicaHandle, AppendSource {
       this.#commitPiggyback.flushSoon();
     }
   }
-
-  /**
-   * Sends entries to the *deferred* followers, which were not needed for a quorum. Their appends are delayed to batch
-   * them.
-   */
-  readonly #sendToDeferredFollowers = (): void => {
-    if (this.#isStopped || !this.#raft.hasDeferred) return;
-    this.#raft.flushDeferred();
-    this.schedule();
-  };
 
   /** Passes committed entries to the state machine. */
   apply(): void {

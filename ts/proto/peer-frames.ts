@@ -18,7 +18,15 @@ import { crc32 } from 'node:zlib';
 import type { Builder } from 'flatbuffers';
 import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
-import { type Entry, HEALTH, type Health, type Message } from '../raft/messages.js';
+import {
+  type AppendReply,
+  type Entry,
+  HEALTH,
+  type Health,
+  type HeartbeatReply,
+  type LeaderMessage,
+  type Message,
+} from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
@@ -312,27 +320,56 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedByte
 /** Writes one fixed-size message. ts/raft/messages.ts describes the fields. */
 function writeMessage(view: DataView, offset: number, { group, message, recordBytes }: OutgoingMessage): void {
   view.setUint8(offset, MESSAGE_TYPE_NUMBERS.get(message.type) ?? 0);
-  view.setUint8(offset + 1, flagsOf(message));
   view.setUint32(offset + 4, group, true);
   writeI64(view, offset + 8, message.from);
   writeI64(view, offset + 16, message.to);
   writeI64(view, offset + 24, message.term);
-  if ('session' in message) writeI64(view, offset + 32, message.session);
-  if ('index' in message) writeI64(view, offset + 40, message.index);
-  if ('logTerm' in message) writeI64(view, offset + 48, message.logTerm);
-  if ('last' in message) writeI64(view, offset + 56, message.last);
-  if ('commit' in message) writeI64(view, offset + 64, message.commit);
-  if ('compactionLimit' in message) writeI64(view, offset + 72, message.compactionLimit);
-  if ('round' in message) writeI64(view, offset + 80, message.round);
-  if ('hintIndex' in message) writeI64(view, offset + 88, message.hintIndex);
-  if ('hintTerm' in message) writeI64(view, offset + 96, message.hintTerm);
   view.setUint32(offset + 104, recordBytes, true);
+  switch (message.type) {
+    case 'append':
+    case 'heartbeat':
+    case 'snapshot':
+      writeLeaderFields(view, offset, message);
+      break;
+    case 'appendReply':
+    case 'heartbeatReply':
+      writeReplyFields(view, offset, message);
+      break;
+    case 'preVote':
+    case 'vote':
+      view.setUint8(offset + 1, message.isTransfer ? IS_TRANSFER : 0);
+      writeI64(view, offset + 40, message.index);
+      writeI64(view, offset + 48, message.logTerm);
+      break;
+    case 'preVoteReply':
+    case 'voteReply':
+      view.setUint8(offset + 1, message.granted ? GRANTED : 0);
+      break;
+    case 'timeoutNow':
+      break;
+  }
 }
 
-function flagsOf(message: Message): number {
-  if ('isTransfer' in message) return message.isTransfer ? IS_TRANSFER : 0;
-  const granted = 'granted' in message && message.granted ? GRANTED : 0;
-  return 'health' in message ? granted | (HEALTH.indexOf(message.health) << HEALTH_SHIFT) : granted;
+function writeLeaderFields(view: DataView, offset: number, message: LeaderMessage): void {
+  writeI64(view, offset + 32, message.session);
+  writeI64(view, offset + 64, message.commit);
+  writeI64(view, offset + 72, message.compactionLimit);
+  writeI64(view, offset + 80, message.round);
+  if (message.type === 'heartbeat') return;
+  writeI64(view, offset + 40, message.index);
+  writeI64(view, offset + 48, message.logTerm);
+  if (message.type === 'append') writeI64(view, offset + 56, message.last);
+}
+
+function writeReplyFields(view: DataView, offset: number, message: AppendReply | HeartbeatReply): void {
+  const granted = message.type === 'appendReply' && message.granted ? GRANTED : 0;
+  view.setUint8(offset + 1, granted | (HEALTH.indexOf(message.health) << HEALTH_SHIFT));
+  writeI64(view, offset + 32, message.session);
+  writeI64(view, offset + 40, message.index);
+  writeI64(view, offset + 80, message.round);
+  if (message.type === 'heartbeatReply') return;
+  writeI64(view, offset + 88, message.hintIndex);
+  writeI64(view, offset + 96, message.hintTerm);
 }
 
 /**

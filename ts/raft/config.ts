@@ -1,5 +1,11 @@
+import type { Configuration } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
+
+/** Whether the last quorum in any of several groups formed without a certain node. See `ThriftyReplication`. */
+export interface SharedDeferral {
+  deferEntries: boolean;
+}
 
 /**
  * The settings of one Raft core (`RaftNode`). ts/multiraft supplies the values, and defines the defaults of the
@@ -46,6 +52,11 @@ export interface RaftConfig {
    * disabled.
    */
   readonly isThrifty?: () => boolean;
+  /**
+   * Returns the state that thrifty replication shares for `follower` with other groups. Those groups must have the same
+   * quorums of nodes as `conf`. Default: nothing is shared.
+   */
+  readonly sharedDeferral?: (follower: ReplicaId, conf: Configuration) => SharedDeferral;
   /** Returns whether leadership may be transferred to a member. Default: true for all members. */
   readonly mayBeTransferee?: (member: ReplicaId) => boolean;
   /** The encoded size of the no-op entry that a new leader appends. */

@@ -147,4 +147,4 @@ export interface HeartbeatReply extends Envelope {
 export type Message = VoteRequest | VoteReply | LeaderMessage | TimeoutNow | AppendReply | HeartbeatReply;
 
 /** The shared empty list, so that an output without items allocates nothing. */
-export const EMPTY: readonly never[] = Object.freeze([]);
+export const EMPTY: readonly never[] = []; // Not frozen, because V8 iterates over frozen arrays slowly.

@@ -1,4 +1,4 @@
-import type { RaftConfig } from './config.js';
+import type { RaftConfig, SharedDeferral } from './config.js';
 import { invariant } from './invariant.js';
 import { EMPTY, type Health, type ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
@@ -60,6 +60,7 @@ export class Progress {
    */
   deferEntries = false;
   deferRounds = false;
+  shared: SharedDeferral = { deferEntries: false };
   /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
   catchUpBytes = 0;
   /** The health that the follower last reported. */
@@ -424,6 +425,8 @@ export class ProgressTracker {
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
   readonly #byId = new Map<ReplicaId, Progress>();
+  /** The values of `#byId`. They are visited several times per entry, which is cheaper in an array. */
+  #all: readonly Progress[] = [];
   #lastSession = 0;
   #anyDiskFull = false;
 
@@ -438,7 +441,7 @@ export class ProgressTracker {
   }
 
   [Symbol.iterator](): Iterator<Progress> {
-    return this.#byId.values();
+    return this.#all.values();
   }
 
   /**
@@ -467,6 +470,13 @@ export class ProgressTracker {
     for (const id of [...confs.current.allVoters, ...committed.allVoters, ...committed.learners]) {
       if (id !== this.#config.id && !this.#byId.has(id)) this.resetProgress(id);
     }
+    this.#onFollowersChanged();
+  }
+
+  #onFollowersChanged(): void {
+    this.#all = [...this.#byId.values()];
+    for (const follower of this.#all)
+      follower.shared = this.#config.sharedDeferral?.(follower.id, this.#log.confs.current) ?? follower.shared;
   }
 
   /** Starts a new replication session with `id`, and discards any earlier progress. */
@@ -475,6 +485,7 @@ export class ProgressTracker {
     const { inflightMessagesMax, inflightBytesMax } = this.#config;
     const inflights = new Inflights(inflightMessagesMax, inflightBytesMax);
     this.#byId.set(id, new Progress(id, this.#lastSession, this.#log.last + 1, inflights));
+    this.#onFollowersChanged();
   }
 
   updateHealth(follower: Progress, health: Health): void {

@@ -40,6 +40,7 @@ export class ThriftyReplication {
     for (const follower of this.#followers) {
       follower.deferEntries = follower.match < index;
       follower.deferRounds = follower.deferEntries;
+      follower.shared.deferEntries = follower.deferEntries;
     }
   }
 
@@ -53,6 +54,7 @@ export class ThriftyReplication {
     for (const follower of this.#followers) {
       follower.deferEntries = false;
       follower.deferRounds = false;
+      follower.shared.deferEntries = false;
     }
   }
 
@@ -76,10 +78,28 @@ export class ThriftyReplication {
     const hasUnsentEntries = lastSent < last;
     const hasUnsentRound = follower.sentRound < this.#reads.round;
     if (!hasUnsentEntries && !hasUnsentRound) return false;
-    if ((hasUnsentEntries && !follower.deferEntries) || (hasUnsentRound && !follower.deferRounds)) return false;
+    if ((hasUnsentEntries && !this.#defersEntries(follower)) || (hasUnsentRound && !follower.deferRounds)) return false;
     if (follower.state !== 'replicate' || follower.heartbeatDue || follower.lossSuspected) return false;
     if (lastSent < compacted || this.#log.bytesBetween(lastSent, last) >= DEFERRED_BYTES_MAX) return false;
     this.hasDeferred = true;
     return true;
+  }
+
+  /**
+   * Follows the latest quorum of the groups on the same nodes, unless that quorum includes a follower that lags in this
+   * group. The group then relies on its own last quorum.
+   */
+  #defersEntries(follower: Progress): boolean {
+    if (follower.shared.deferEntries === follower.deferEntries) return follower.deferEntries;
+    for (const other of this.#followers)
+      if (!other.shared.deferEntries && this.#isLagging(other)) return follower.deferEntries;
+    return follower.shared.deferEntries;
+  }
+
+  /** Returns whether the follower lacks more committed entries than deferral explains. */
+  #isLagging({ state, match }: Progress): boolean {
+    const { compacted, commit } = this.#log;
+    if (state !== 'replicate' || match < compacted) return true;
+    return match < commit && this.#log.bytesBetween(match, commit) > DEFERRED_BYTES_MAX;
   }
 }

@@ -5,6 +5,12 @@ import type { NodeLimits } from '../options.js';
 const PENDING_BATCHES_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
 // Proposals are delayed while more than this many entries await their results from the apply thread.
 const EXECUTION_LAG_MAX = 4;
+/**
+ * Each apply batch also writes its group's state and sessions, and the more groups share the load, the fewer commands
+ * share that cost. The delay is therefore one `applyIdleMs` per this many busy groups, up to `DELAY_FACTOR_MAX`.
+ */
+const GROUPS_PER_DELAY = 8;
+const DELAY_FACTOR_MAX = 4;
 
 /**
  * Decides when a replica's committed entries reach the state machine. That takes two steps: *executing* an entry
@@ -184,9 +190,14 @@ export class Applier {
       if (!this.#stateMachine.execute(this.#groupId, this.#targetIndex)) this.#awaitedResultIndex = this.#targetIndex;
       this.#submittedForExecution = this.#targetIndex;
     }
-    // Apply after `applyIdleMs` at the latest.
-    if (!due) this.#timer.schedule(this.#onTimer, this.#limits.applyIdleMs);
+    if (!due) this.#timer.schedule(this.#onTimer, this.#delayMs);
     return false;
+  }
+
+  /** The longest wait for an apply. The groups for which the timer last fired count as busy. */
+  get #delayMs(): number {
+    const factor = Math.floor(this.#timer.lastBatchSize / GROUPS_PER_DELAY);
+    return this.#limits.applyIdleMs * Math.min(Math.max(1, factor), DELAY_FACTOR_MAX);
   }
 
   /** Applies the entries up to `index` without delay, because all later ones wait for that. */

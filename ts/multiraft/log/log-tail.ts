@@ -435,23 +435,23 @@ export class InboundAppends {
       kind: field(RECORD_INFO.kind),
       bytes: field(RECORD_INFO.bytes),
     };
-    const label = `record ${record.index} of term ${record.term}`;
+    const label = () => `record ${record.index} of term ${record.term}`;
     if (field(RECORD_INFO.group) !== groupId)
-      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${groupId}`);
-    if (record.index !== lowerBound.index + 1) throw malformed(`${label} does not follow index ${lowerBound.index}`);
+      throw malformed(`${label()} belongs to group ${field(RECORD_INFO.group)}, not ${groupId}`);
+    if (record.index !== lowerBound.index + 1) throw malformed(`${label()} does not follow index ${lowerBound.index}`);
     if (record.term < lowerBound.term || record.term > leaderTerm)
-      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${leaderTerm}`);
+      throw malformed(`${label()} follows a record of term ${lowerBound.term} in an append of term ${leaderTerm}`);
     if (!KINDS.has(record.kind))
-      throw malformed(`${label} has kind ${record.kind}, which this version of eraft does not support`);
+      throw malformed(`${label()} has kind ${record.kind}, which this version of eraft does not support`);
     const { time, nextRevision } = upperBound;
     if (record.time < lowerBound.time || (time > 0 && record.time - time > LOG_TIME_STEP_MS_MAX))
-      throw malformed(`${label} has log time ${record.time}, which cannot follow ${time}`);
+      throw malformed(`${label()} has log time ${record.time}, which cannot follow ${time}`);
     const firstRevision = field(RECORD_INFO.firstRevision);
     if (
       firstRevision < lowerBound.nextRevision ||
       (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)
     )
-      throw malformed(`${label} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
+      throw malformed(`${label()} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
     return record;
   }
 

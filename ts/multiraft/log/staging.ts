@@ -49,7 +49,7 @@ export class Slab {
     const end = offset + count;
     if (end > this.bytes.length) {
       const bigger = this.#pool.acquire(Math.max(2 * this.bytes.length, end));
-      bigger.set(this.bytes.subarray(0, offset));
+      if (offset > 0) bigger.set(this.bytes.subarray(0, offset));
       this.bytes = bigger;
     }
     this.used = end; // set last, because `acquire` can run out of memory

@@ -147,7 +147,7 @@ export class Outbox {
     if (queue.messages.length === 0) return;
     const { pooled } = queue;
     const onWritten = pooled.length === 0 ? undefined : () => this.#returnToPool(pooled);
-    const sent = this.#network.send(node, encodeRaftFrame(queue.messages), queue.tail, onWritten);
+    const sent = this.#network.send(node, encodeRaftFrame(queue.messages), joinAdjacent(queue.tail), onWritten);
     if (!sent) {
       onWritten?.();
       for (const [source, to] of queue.sources) source.onSendFailed(to);
@@ -233,4 +233,17 @@ export class Outbox {
     const bytes = buffer === null ? borrowed.slice() : buffer.subarray(0, borrowed.length);
     this.#enqueue(queue, source.groupId, append, bytes, source, buffer);
   }
+}
+
+/** Joins parts that are adjacent in memory, as those in the arena usually are. Each part costs a call to the socket. */
+function joinAdjacent(parts: readonly Uint8Array[]): readonly Uint8Array[] {
+  if (parts.length < 2) return parts;
+  const joined: Uint8Array[] = [];
+  for (let i = 0; i < parts.length; ) {
+    const { buffer, byteOffset } = parts[i] as Uint8Array;
+    let end = byteOffset;
+    for (let part = parts[i]; part?.byteOffset === end && part.buffer === buffer; part = parts[++i]) end += part.length;
+    joined.push(new Uint8Array(buffer, byteOffset, end - byteOffset));
+  }
+  return joined;
 }
