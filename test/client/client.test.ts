@@ -9,7 +9,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
-import { encodeError, encodeWelcome } from '../../ts/proto/connection-frames.js';
+import { encodeError, encodeWelcome, FEATURE } from '../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { GroupModel } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
@@ -25,7 +25,7 @@ test('a new client sends a hello and can then write, read and scan', async () =>
   assert.equal(client.state, 'connected');
   assert.equal(client.clusterId, CLUSTER_ID);
   assert.deepEqual(node.hellos, [
-    { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test 1.0' },
+    { versionMin: 1, versionMax: 1, features: FEATURE.bundles, cluster: CLUSTER_ID, client: 'test 1.0' },
   ]);
   const text = client.as('utf8', 'utf8');
   await Promise.all(Array.from({ length: 100 }, (_, i) => text.put(`k${i}`, `v${i}`)));

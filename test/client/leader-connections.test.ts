@@ -10,7 +10,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { NetworkTransport } from '../../ts/client/transport/network-transport.js';
 import type { Dial } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
-import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/connection-frames.js';
+import { encodeBundle, splitBundle } from '../../ts/proto/bundle.js';
+import { encodeError, encodeLeader, encodeWelcome, FEATURE, type Leader } from '../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody } from '../../ts/proto/frame.js';
 import { ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
@@ -38,11 +39,12 @@ async function createConnectedTransport() {
     clock.after(0, () => {
       sockets.set(id, events);
       events.onOpen();
-      events.onMessage(encodeWelcome(welcomeFrom(id)), /* binary */ true);
+      events.onMessage(encodeWelcome({ ...welcomeFrom(id), features: FEATURE.bundles }), /* binary */ true);
     });
     const send = (frame: Uint8Array): void => {
       // Byte 0 of a frame is its kind, and byte 8 is the low byte of its request id.
-      if (frame[0] !== FRAME.hello) sent.push(`${id}:${frame[8]}`);
+      const requestIds = (splitBundle(frame) ?? [frame]).map((bytes) => bytes[8]);
+      if (frame[0] !== FRAME.hello) sent.push(`${id}:${requestIds.join('+')}`);
     };
     return {
       send,
@@ -94,6 +96,33 @@ test('writes and reads go to the shard leader once it is connected, and other fr
   assert.deepEqual(send(7), ['1:7']);
   transport.close();
 });
+
+test('frames that are sent while the transport is corked form one message per node', async () => {
+  const { clock, transport, send } = await createConnectedTransport();
+  for (const group of [SHARD, 8]) transport.setShardLeader(group, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  transport.cork(() => {
+    for (const group of [6, SHARD, 8, 9]) assert.deepEqual(send(group, FRAME.write, group), []);
+  });
+  assert.deepEqual(send(10), ['2:7+8', '1:6+9', '2:10']);
+  transport.close();
+});
+
+for (const [name, bundle] of Object.entries({
+  'is malformed': encodeBundle([writeResponse(2), new Uint8Array(1)]),
+  'has closed the connection': encodeBundle([encodeFrame(FRAME.error, SHARD, 3, 0, NO_BYTES), writeResponse(2)]),
+}))
+  test(`a response in a bundle that ${name} is reported as lost, and not delivered`, async () => {
+    const { clock, transport, lost, receivedKinds, send, respond } = await createConnectedTransport();
+    transport.setShardLeader(SHARD, leaderAt(2));
+    send(1);
+    await clock.advance(200);
+    send(2);
+    respond(2, bundle);
+    assert.deepEqual([lost, receivedKinds], [[2], []]);
+    transport.close();
+  });
 
 test('when a leader connection breaks, its pending requests are lost and the main connection is used until it is back', async () => {
   const { clock, transport, sockets, lost, send, respond } = await createConnectedTransport();

@@ -11,7 +11,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
+import { encodeBundle, splitBundle } from '../../ts/proto/bundle.js';
+import { decodeError, decodeLeader, decodeWelcome, encodeHello, FEATURE } from '../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { ITEM_OVERHEAD_BYTES } from '../../ts/server/flow-control.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
@@ -62,6 +63,39 @@ for (const backend of HTTP_BACKENDS) {
       assert.equal(readFrameHeader(await client.next()).kind, FRAME.leader);
       return client;
     };
+
+    test('each frame of a bundle counts against the limit on frames in flight', async () => {
+      await withServer({ framesInFlightMax: 2 }, async (server, node) => {
+        const client = await connectWithHandshake(server);
+        client.send(encodeBundle([1, 2, 3].map((id) => writeFrame(id))));
+        assert.deepEqual(await nextError(client), ['ERAFT_OVERLOADED', 3]);
+        assert.equal(node.pending.length, 2);
+      });
+    });
+
+    test('a malformed bundle closes the connection before any of its frames is served', async () => {
+      await withServer({}, async (server, node) => {
+        const client = await connectWithHandshake(server);
+        client.send(encodeBundle([writeFrame(1), writeFrame(2)]).subarray(0, -1));
+        assert.deepEqual(await nextError(client), ['ERAFT_BAD_REQUEST', 0]);
+        assert.deepEqual([(await client.closed()).code, node.pending.length], [1002, 0]);
+      });
+    });
+
+    test('a client that asks for bundles receives the responses of one turn as one message', async () => {
+      await withServer({}, async (server, node) => {
+        const client = await TestWebSocket.open(server.port);
+        client.send(encodeHello({ ...HELLO, features: FEATURE.bundles }));
+        assert.deepEqual([(await client.next())[0], (await client.next())[0]], [FRAME.welcome, FRAME.leader]);
+        for (const id of [1, 2, 3]) client.send(writeFrame(id));
+        await node.waitForPending(3);
+        for (const { respond } of node.pending) respond();
+        assert.deepEqual(
+          splitBundle(await client.next())?.map((frame) => readFrameHeader(frame).request),
+          [1, 2, 3],
+        );
+      });
+    });
 
     test('a hello is answered with a welcome and the leader, and each leader change is pushed to the client', async () => {
       await withServer({}, async (server, node) => {

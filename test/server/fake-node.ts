@@ -158,7 +158,7 @@ export class FakeNode implements ServedNode, ServedService {
     requester.reply(
       encodeWelcome({
         version: 1,
-        features: 0n,
+        features: hello.features,
         cluster: CLUSTER_ID,
         node: 7,
         server: 'fake',

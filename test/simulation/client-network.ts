@@ -6,6 +6,7 @@
 import { HandshakeRejectedError } from '../../ts/client/transport/handshake.js';
 import type { Dial, MessageSocket } from '../../ts/client/transport/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/transport/web-socket.js';
+import { splitBundle } from '../../ts/proto/bundle.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table-reader.js';
@@ -197,16 +198,20 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   // ---- Client side
 
   send(payload: Uint8Array): void {
-    const frame = copySlice(payload, 0, payload.length); // the client reuses its buffer while the frame is in flight
-    this.#network.options.checker.onRequest(this, frame);
-    if (frame[0] === FRAME.write) {
-      const header = decodeBatchSummary(frameBody(frame));
-      if (header.session !== 0) this.#network.lastBatch = header; // 0 means no session
-    }
+    const message = copySlice(payload, 0, payload.length); // the client reuses its buffer while this is in flight
+    const frames = splitBundle(message) ?? [message];
+    for (const frame of frames) this.#observeRequest(frame);
     this.toServer(() => {
-      this.#network.options.trace.recordFrame(-this.client, this.node.id, frame);
-      this.#serverEnd?.onFrame(frame);
+      for (const frame of frames) this.#network.options.trace.recordFrame(-this.client, this.node.id, frame);
+      this.#serverEnd?.onFrame(message);
     });
+  }
+
+  #observeRequest(frame: Uint8Array): void {
+    this.#network.options.checker.onRequest(this, frame);
+    if (frame[0] !== FRAME.write) return;
+    const header = decodeBatchSummary(frameBody(frame));
+    if (header.session !== 0) this.#network.lastBatch = header; // 0 means no session
   }
 
   /** Simulates a ping and its pong. */
@@ -238,12 +243,13 @@ class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
 
   // ---- Called by ServerEnd
 
-  sendToClient(frame: Uint8Array, onDelivered: () => void): void {
-    this.#network.options.checker.onResponse(this, frame);
+  sendToClient(message: Uint8Array, onDelivered: () => void): void {
+    const frames = splitBundle(message) ?? [message];
+    for (const frame of frames) this.#network.options.checker.onResponse(this, frame);
     this.toClient(() => {
-      this.#network.options.trace.recordFrame(this.node.id, -this.client, frame);
+      for (const frame of frames) this.#network.options.trace.recordFrame(this.node.id, -this.client, frame);
       onDelivered();
-      this.#events.onMessage(frame, /* binary */ true);
+      this.#events.onMessage(message, /* binary */ true);
     });
   }
 
@@ -298,7 +304,7 @@ class ServerEnd implements BackendSocket {
   onClientClosed(code = ABNORMAL_CLOSURE): void {
     const events = this.#events;
     this.#events = null;
-    this.#inbox.clear();
+    this.#inbox.close();
     events?.onClose(code);
   }
 

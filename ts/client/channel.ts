@@ -137,6 +137,12 @@ export class Channel implements TransportEvents {
     return requestId;
   }
 
+  /** See `ClientTransport.cork`. */
+  cork(sendFrames: () => void): void {
+    if (this.#transport.cork === undefined) sendFrames();
+    else this.#transport.cork(sendFrames);
+  }
+
   /**
    * Asks the node to release state that it keeps for connection `generation`, unless that connection has ended. The
    * response is discarded. If the request is lost, the state expires after a timeout.

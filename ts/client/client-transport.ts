@@ -75,6 +75,8 @@ export interface ClientTransport {
    * is lost.
    */
   send(frame: Uint8Array): void;
+  /** Runs `sendFrames`, and combines the frames that it sends to the same node into one message where possible. */
+  cork?(sendFrames: () => void): void;
   /**
    * Reports the addresses at which the cluster's nodes accept clients. The transport can use them to reconnect.
    *

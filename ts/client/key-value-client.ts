@@ -203,9 +203,12 @@ function createComponents(options: KeyValueClientOptions) {
   const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
   const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
 
-  turn.onEnd(() => {
+  const flush = (): void => {
     writes.flush();
     reads.flush();
+  };
+  turn.onEnd(() => {
+    channel.cork(flush);
     cachedReads?.endTurn();
     pending.endTurn();
   });

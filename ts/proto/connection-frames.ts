@@ -25,6 +25,8 @@ export const FEATURE = {
    * immediately, instead of forwarding or queueing them.
    */
   direct: 1n,
+  /** After the welcome, both sides may send several frames as one message (see bundle.ts). */
+  bundles: 2n,
 } as const;
 
 export interface Hello {

@@ -21,7 +21,7 @@ export const META_GROUP = 1;
 export const PROTOCOL_VERSION_MIN = 1;
 export const PROTOCOL_VERSION_MAX = 1;
 
-/** Frame kinds. Clients send the kinds below 128, and nodes send the others. Each comment names the body's table. */
+/** Frame kinds. Clients send the kinds below 128, and nodes those above. Each comment names the body's table. */
 export const FRAME = {
   hello: 1, // Hello
   write: 2, // CommandBatch
@@ -39,6 +39,7 @@ export const FRAME = {
   crossShardSnapshot: 15, // JsonBody
   consistency: 20, // JsonBody
   cancelWatch: 27, // empty; has the request id of the watch, and no response of its own
+  bundle: 128, // other frames, in either direction; see bundle.ts
   welcome: 129, // Welcome
   writeReply: 130, // ResultBatch
   readReply: 131, // ReadResult
@@ -58,7 +59,7 @@ export const FRAME = {
   error: 255, // ErrorReply
 } as const;
 
-/** The header of a frame. A frame is one WebSocket message, or one call on the in-process transport. */
+/** The header of a frame. A frame is a WebSocket message, part of a bundle, or a call on the in-process transport. */
 export interface FrameHeader {
   readonly kind: number;
   /** The Raft group, and therefore the shard, that the frame addresses. */

@@ -2,6 +2,7 @@
 // responses that clients have not yet read.
 import type { Clock } from '../base/clock.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/send-capacity.js';
+import { splitBundle } from '../proto/bundle.js';
 import { copySlice } from '../proto/table-reader.js';
 
 /** Counts the requests or connections that a shutdown waits for. */
@@ -68,6 +69,7 @@ export class FrameInbox {
   readonly #requestMemory: RequestMemory;
   readonly #deliver: (bytes: Uint8Array, isBinary: boolean) => void;
   #paused = false;
+  #isClosed = false;
   #queue: { readonly bytes: Uint8Array; readonly isBinary: boolean }[] = [];
   #queuedBytes = 0;
 
@@ -78,12 +80,23 @@ export class FrameInbox {
   }
 
   /**
-   * Delivers or queues a frame.
+   * Delivers or queues the frames of a message. A malformed bundle is delivered whole, and the connection rejects it.
+   *
+   * SAFETY: a bundle bypasses no permission, limit or pause.
+   * Why:    it is split before all of them, and each of its frames takes the path of a frame that arrives alone.
+   * Tested: test/server/bundles.test.ts
    *
    * @param bytes - Valid only during the call, so it is copied if it is queued.
-   * @returns False if the queue is full. The frame is then lost, and the caller must close the connection.
+   * @returns False if the queue is full. Frames are then lost, and the caller must close the connection.
    */
   receive(bytes: Uint8Array, isBinary: boolean): boolean {
+    const frames = isBinary ? splitBundle(bytes) : undefined;
+    if (frames === undefined) return this.#receiveFrame(bytes, isBinary);
+    return frames.every((frame) => this.#receiveFrame(frame, isBinary));
+  }
+
+  #receiveFrame(bytes: Uint8Array, isBinary: boolean): boolean {
+    if (this.#isClosed) return true;
     if (!this.#paused && this.#queue.length === 0) {
       this.#deliver(bytes, isBinary);
       return true;
@@ -115,7 +128,9 @@ export class FrameInbox {
     return false;
   }
 
-  clear(): void {
+  /** Discards the queued frames and all later ones. The connection may close in the middle of a bundle. */
+  close(): void {
+    this.#isClosed = true;
     this.#queue = [];
     this.#release(this.#queuedBytes);
   }

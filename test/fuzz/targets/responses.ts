@@ -9,6 +9,7 @@ import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
+import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
 import {
   decodeError,
@@ -87,6 +88,12 @@ function readMessages(chunks: readonly Buffer[]): unknown[] {
 }
 
 export const RESPONSES: Target = {
+  // Clients send bundles too.
+  bundle: decoder({
+    samples: [encodeBundle([Buffer.alloc(16, 1), Buffer.alloc(21, 2)])],
+    decode: (input) => splitBundle(input),
+    encode: encodeBundle,
+  }),
   handshake: {
     // The key and the accept value are the example from RFC 6455.
     samples: [

@@ -87,6 +87,13 @@ export class LeaderConnections {
     return this.#dispatching !== undefined;
   }
 
+  /** Returns the sockets of all connections that have one, in a new array. */
+  sockets(): NodeSocket[] {
+    const sockets: NodeSocket[] = [];
+    for (const { socket } of this.#connections.values()) if (socket !== undefined) sockets.push(socket);
+    return sockets;
+  }
+
   failAll(reason: EraftError): void {
     for (const connection of this.#connections.values()) connection.fail(reason);
   }
@@ -140,6 +147,10 @@ class LeaderConnection {
     this.#onIdle = onIdle;
     this.#backoff = new Backoff(options.clock, options.random, BACKOFF);
     this.#scheduleIdleCheck();
+  }
+
+  get socket(): NodeSocket | undefined {
+    return this.#socket;
   }
 
   /**

@@ -179,6 +179,17 @@ export class NetworkTransport implements ClientTransport {
     if (!this.#leaderConnections.send(frame, this.#mainSocket?.welcome?.node)) this.#mainSocket?.send(frame);
   }
 
+  cork(sendFrames: () => void): void {
+    const sockets = this.#leaderConnections.sockets();
+    if (this.#mainSocket !== undefined) sockets.push(this.#mainSocket);
+    for (const socket of sockets) socket.cork();
+    try {
+      sendFrames();
+    } finally {
+      for (const socket of sockets) socket.uncork();
+    }
+  }
+
   /**
    * Closes a connection with `reason`. If called while a frame from a shard leader's connection is being handled, it
    * closes that connection, and otherwise the main one.

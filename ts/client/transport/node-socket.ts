@@ -4,7 +4,15 @@ import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { type TokenSource, validateToken } from '../../base/token.js';
-import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../../proto/connection-frames.js';
+import { bundleFrames, splitBundle } from '../../proto/bundle.js';
+import {
+  decodeError,
+  decodeWelcome,
+  encodeHello,
+  FEATURE,
+  type Features,
+  type Welcome,
+} from '../../proto/connection-frames.js';
 import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import { describeTlsError } from '../../tls/error-messages.js';
@@ -57,7 +65,7 @@ export interface SocketOptions {
   readonly clock: Clock;
   readonly dial: Dial;
   readonly tls?: TlsContext | undefined;
-  /** The optional protocol features to request. Default: none. */
+  /** The optional protocol features to request in addition to `bundles`. */
   readonly features?: Features | undefined;
 }
 
@@ -75,6 +83,9 @@ export class NodeSocket {
   readonly #events: SocketEvents;
   readonly #socket: MessageSocket;
   #welcome: Welcome | undefined;
+  #sendsBundles = false;
+  /** The frames that wait for `uncork`. Undefined unless the socket is corked. */
+  #corkedFrames: Uint8Array[] | undefined;
   #isClosed = false;
   /** The connect timeout until the handshake is complete, and then the next liveness check. */
   #timer: Timer | undefined;
@@ -98,13 +109,26 @@ export class NodeSocket {
   }
 
   send(frame: Uint8Array): void {
-    this.#socket.send(frame);
+    if (this.#corkedFrames === undefined) this.#socket.send(frame);
+    else this.#corkedFrames.push(frame);
+  }
+
+  /** Collects the frames that are sent until `uncork`, so that they can share a message. */
+  cork(): void {
+    if (this.#sendsBundles) this.#corkedFrames ??= [];
+  }
+
+  uncork(): void {
+    const frames = this.#corkedFrames;
+    this.#corkedFrames = undefined;
+    if (frames !== undefined) for (const message of bundleFrames(frames)) this.#socket.send(message);
   }
 
   /** Closes the connection without emitting an event. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
+    this.uncork();
     this.#timer?.cancel();
     this.#closeSocket();
   }
@@ -123,7 +147,7 @@ export class NodeSocket {
       {
         onOpen: () => {
           const versions = { versionMin: PROTOCOL_VERSION_MIN, versionMax: PROTOCOL_VERSION_MAX };
-          this.send(encodeHello({ ...versions, features, cluster, client: name }));
+          this.send(encodeHello({ ...versions, features: features | FEATURE.bundles, cluster, client: name }));
         },
         onMessage: (payload, binary) => this.#onMessage(payload, binary),
         // A ping or pong has arrived.
@@ -143,7 +167,8 @@ export class NodeSocket {
       return;
     }
     if (this.#welcome !== undefined) {
-      this.#events.onFrame(this, data);
+      if (data[0] === FRAME.bundle) this.#onBundle(data);
+      else this.#events.onFrame(this, data);
       return;
     }
     try {
@@ -154,6 +179,13 @@ export class NodeSocket {
     }
   }
 
+  #onBundle(bundle: Uint8Array): void {
+    const frames = splitBundle(bundle);
+    if (frames === undefined) this.fail(malformed('invalid bundle'));
+    // A frame may cause the connection to be closed. The remaining requests have then been reported as lost.
+    else for (const frame of frames) if (!this.#isClosed) this.#events.onFrame(this, frame);
+  }
+
   #handleWelcome(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
     if (kind === FRAME.error) throw decodeError(frameBody(frame));
@@ -161,6 +193,7 @@ export class NodeSocket {
     const welcome = decodeWelcome(frameBody(frame));
     validateWelcome(welcome, this.#options);
     this.#welcome = welcome;
+    this.#sendsBundles = (welcome.features & FEATURE.bundles) !== 0n;
     this.#timer?.cancel();
     this.#scheduleLivenessCheck();
     this.#events.onWelcome(this, welcome);

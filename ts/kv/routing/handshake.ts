@@ -133,9 +133,7 @@ function validateHello({ versionMin, versionMax, cluster: clientClusterId }: Hel
 function welcomeFrame({ nodeId, membership }: ClusterView, hello: Hello, inflightBatchesMax: number): Uint8Array {
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
-    // The only optional feature is `direct`. A client that asks for it contacts leaders itself, so this node rejects
-    // its requests instead of forwarding them to the leader.
-    features: hello.features & FEATURE.direct,
+    features: hello.features & (FEATURE.direct | FEATURE.bundles),
     cluster: membership.clusterId,
     node: nodeId,
     server: `eraft ${membership.build.version}`,

@@ -270,7 +270,7 @@ class UwsConnection implements BackendSocket {
 
   onClose(code: number): void {
     this.#ws = undefined;
-    this.#inbox.clear();
+    this.#inbox.close();
     this.#events?.onClose(code);
   }
 

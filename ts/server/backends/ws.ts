@@ -252,7 +252,7 @@ class WsConnection implements BackendSocket {
     // Errors, such as an oversized frame or a bad mask, are followed by 'close', which reports them.
     this.#ws.on('error', () => undefined);
     this.#ws.on('close', (code) => {
-      this.#inbox.clear();
+      this.#inbox.close();
       events.onClose(code);
     });
   }

@@ -16,8 +16,10 @@ import { FrameAuditor } from '../../kv/auth/frame-auditor.js';
 import { framePermissions } from '../../kv/auth/frame-permissions.js';
 import { WorkMeter } from '../../kv/auth/work-meter.js';
 import type { Requester } from '../../kv/requester.js';
-import { encodeError } from '../../proto/connection-frames.js';
-import { FRAME, type FrameHeader, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
+import { bundleFrames } from '../../proto/bundle.js';
+import { decodeWelcome, encodeError, FEATURE } from '../../proto/connection-frames.js';
+import { FRAME, type FrameHeader, frameBody, META_GROUP, readFrameHeader, readRequestId } from '../../proto/frame.js';
+import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
 import { DrainCounter, ITEM_OVERHEAD_BYTES, type RequestMemory, type ResponseMemory } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
@@ -152,6 +154,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
     let header: FrameHeader;
     try {
       header = readFrameHeader(bytes);
+      // `FrameInbox` has split the valid bundles.
+      if (header.kind === FRAME.bundle) throw malformed('invalid bundle');
     } catch (error) {
       this.#closeWithError(error as EraftError, CLOSE_CODE.protocol);
       return;
@@ -308,6 +312,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#stopHandshakeTimer();
     this.#state = 'open';
     this.#enqueue(Buffer.from(response));
+    if ((decodeWelcome(frameBody(response)).features & FEATURE.bundles) !== 0n) this.#writer.enableBundles();
   }
 
   /** Announces the leader after the welcome frame, unless the service has already done so. */
@@ -450,6 +455,7 @@ export class ResponseWriter {
   #bufferedBytes = 0;
   /** Total bytes passed to the socket. */
   #sentBytes = 0;
+  #sendsBundles = false;
   #isDisconnected = false;
   #slowReaderTimer: Timer | undefined;
 
@@ -484,15 +490,21 @@ export class ResponseWriter {
     return this.#pendingFrames.push(frame) === 1;
   }
 
+  /** Applies to the frames that are queued from now on. */
+  enableBundles(): void {
+    this.flush();
+    this.#sendsBundles = true;
+  }
+
   flush(): void {
     if (this.#pendingFrames.length === 0) return;
-    const frames = this.#pendingFrames;
+    const messages = this.#sendsBundles ? bundleFrames(this.#pendingFrames) : this.#pendingFrames;
     const bytes = this.#pendingBytes;
     this.#pendingFrames = [];
     this.#pendingBytes = 0;
-    this.#sentBytes += bytes;
+    for (const { length } of messages) this.#sentBytes += length;
     // `send` returns false if the socket's send buffer has overflowed.
-    if (!this.#socket.send(frames)) {
+    if (!this.#socket.send(messages)) {
       this.#disconnectSlowClient();
       return;
     }
