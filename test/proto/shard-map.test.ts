@@ -5,7 +5,13 @@ import { test } from 'node:test';
 import { compareBytes } from '../../ts/base/bytes.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeShardMap, encodeShardMap, encodeShardsRequest, type ShardMap } from '../../ts/proto/shard-map.js';
+import {
+  decodeShardMap,
+  encodeShardMap,
+  encodeShardsRequest,
+  type ShardMap,
+  shardIndexOfText,
+} from '../../ts/proto/shard-map.js';
 import { fc } from '../support/fast-check.js';
 
 function mapOf(...shards: [start: string, group: number][]): ShardMap {
@@ -70,3 +76,13 @@ for (const [description, map] of Object.entries(INVALID_MAPS)) {
     });
   });
 }
+
+test('a string key belongs to the shard of its UTF-8 bytes', () => {
+  const letters = ['', '\0', 'a', '\x7f', '\x80', 'é', '\uffff', '😀'];
+  const keys = [...new Set(letters.flatMap((first) => letters.map((second) => first + second)))];
+  keys.sort((a, b) => compareBytes(Buffer.from(a), Buffer.from(b)));
+  for (const step of [1, 2, 3]) {
+    const map = mapOf(...keys.filter((_, i) => i % step === 0).map((key, i): [string, number] => [key, i + 2]));
+    for (const [i, key] of keys.entries()) assert.equal(shardIndexOfText(map, key), Math.floor(i / step));
+  }
+});

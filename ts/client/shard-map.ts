@@ -16,6 +16,7 @@ import {
   mergeShardMaps,
   type ShardMap,
   shardIndexOf,
+  shardIndexOfText,
 } from '../proto/shard-map.js';
 import { abortError, Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
@@ -79,8 +80,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   shardForKey(key: Bytes): Shard {
     if (this.#onlyShard !== undefined) return this.#onlyShard;
-    const bytes = typeof key === 'string' ? Buffer.from(key) : key;
-    return shardAt(this.#map, shardIndexOf(this.#map, bytes));
+    const map = this.#map;
+    return shardAt(map, typeof key === 'string' ? shardIndexOfText(map, key) : shardIndexOf(map, key));
   }
 
   /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */

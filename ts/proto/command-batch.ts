@@ -18,7 +18,7 @@ import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP, writeFrameHeader } from './frame.js';
 import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
-import { u16At, u32At } from './integers.js';
+import { putU32, u16At, u32At } from './integers.js';
 import { malformed, readI64, TableReader } from './table-reader.js';
 
 /** Command kinds. proto/command.fbs describes each kind and each flag. */
@@ -163,23 +163,26 @@ export function allocateWriteFrame(headerCount: number, dataBytes: number): Buff
   const frame = Buffer.allocUnsafe(
     FRAME_HEADER_BYTES + EMPTY_BATCH_BYTES + headerCount * COMMAND_HEADER_BYTES + dataBytes,
   );
-  const bodyOffset = FRAME_HEADER_BYTES;
-  frame.fill(0, 0, bodyOffset + HEADERS_OFFSET);
-  frame.writeUInt32LE(20, bodyOffset);
-  writeVtable(frame, bodyOffset + 4);
-  frame.writeInt32LE(16, bodyOffset + 20);
-  frame.writeUInt32LE(HEADERS_OFFSET - 4 - 56, bodyOffset + 56);
   const dataOffset = HEADERS_OFFSET + headerCount * COMMAND_HEADER_BYTES;
-  frame.writeUInt32LE(dataOffset - 60, bodyOffset + 60);
-  frame.writeUInt32LE(headerCount, bodyOffset + HEADERS_OFFSET - 4);
-  frame.writeUInt32LE(dataBytes, bodyOffset + dataOffset);
+  frame.set(WRITE_FRAME_PREFIX);
+  putU32(frame, FRAME_HEADER_BYTES + 60, dataOffset - 60);
+  putU32(frame, FRAME_HEADER_BYTES + HEADERS_OFFSET - 4, headerCount);
+  putU32(frame, FRAME_HEADER_BYTES + dataOffset, dataBytes);
   return frame;
 }
 
-function writeVtable(frame: Buffer, offset: number): void {
+/** The bytes of a write frame before its command headers, with zeros in the fields that vary. */
+const WRITE_FRAME_PREFIX = encodeWriteFramePrefix();
+
+function encodeWriteFramePrefix(): Uint8Array {
+  const prefix = Buffer.alloc(FRAME_HEADER_BYTES + HEADERS_OFFSET);
+  const body = prefix.subarray(FRAME_HEADER_BYTES);
+  body.writeUInt32LE(20, 0);
   // The vtable size, the table size, then the offsets of session, sequence, acknowledged, secret, headers and data.
-  const words = [16, 44, 4, 12, 20, 28, 36, 40];
-  for (let i = 0; i < words.length; i++) frame.writeUInt16LE(words[i] ?? 0, offset + 2 * i);
+  for (const [i, word] of [16, 44, 4, 12, 20, 28, 36, 40].entries()) body.writeUInt16LE(word, 4 + 2 * i);
+  body.writeInt32LE(16, 20);
+  body.writeUInt32LE(HEADERS_OFFSET - 4 - 56, 56);
+  return prefix;
 }
 
 /** The offset of the first command header in a write frame. */
@@ -348,8 +351,8 @@ export function decodeCommands(body: Uint8Array): DecodedCommand[] {
 }
 
 function writeU64(frame: Buffer, offset: number, value: number): void {
-  frame.writeUInt32LE(value % TWO_POW_32, offset);
-  frame.writeUInt32LE(Math.floor(value / TWO_POW_32), offset + 4);
+  putU32(frame, offset, value >>> 0);
+  putU32(frame, offset + 4, Math.floor(value / TWO_POW_32));
 }
 
 assertLittleEndian();

@@ -1,6 +1,11 @@
 // Growable buffers in which a client collects its requests during one event-loop turn. At the end of the turn, their
 // contents are copied into frames.
 import type { Bytes } from '../base/bytes.js';
+import { putU32 } from './integers.js';
+
+/** Below these sizes, a loop is faster than a call into the runtime. */
+const SHORT_COPY_BYTES = 128;
+const SHORT_TEXT_LENGTH = 32;
 
 /** A growable byte buffer. It is reused, so appending allocates nothing once the buffer is large enough. */
 export class ByteBuffer {
@@ -21,7 +26,7 @@ export class ByteBuffer {
     const bytesMax = typeof value === 'string' ? value.length * 3 : value.length;
     if (this.length + bytesMax > this.#buffer.length) this.#grow(this.length + bytesMax);
     let written = bytesMax;
-    if (typeof value === 'string') written = this.#buffer.write(value, this.length, 'utf8');
+    if (typeof value === 'string') written = writeUtf8(this.#buffer, this.length, value);
     else this.#buffer.set(value, this.length);
     this.length += written;
     return written;
@@ -29,7 +34,7 @@ export class ByteBuffer {
 
   /** Copies the bytes in [start, end) to `target` at `offset`, and returns the offset after them. */
   copyTo(target: Uint8Array, offset: number, start: number, end: number): number {
-    if (end - start < 128) {
+    if (end - start < SHORT_COPY_BYTES) {
       const source = this.#buffer;
       for (let from = start, to = offset; from < end; from++, to++) target[to] = source[from] ?? 0;
     } else {
@@ -45,6 +50,17 @@ export class ByteBuffer {
   }
 }
 
+/** Returns the number of bytes written. `target` must have space for them. */
+function writeUtf8(target: Buffer, offset: number, text: string): number {
+  if (text.length >= SHORT_TEXT_LENGTH) return target.write(text, offset);
+  for (let i = 0; i < text.length; i++) {
+    const unit = text.charCodeAt(i);
+    if (unit > 0x7f) return target.write(text, offset);
+    target[offset + i] = unit;
+  }
+  return text.length;
+}
+
 /** A growable buffer of 32-bit words, which are copied out as little-endian bytes. */
 export class Uint32Buffer {
   #words: Uint32Array;
@@ -55,7 +71,7 @@ export class Uint32Buffer {
   }
 
   get allocatedBytes(): number {
-    return this.#words.byteLength;
+    return this.#words.length * 4;
   }
 
   /**
@@ -74,7 +90,8 @@ export class Uint32Buffer {
   /** Copies the words in [start, end) to `target` at `offset`, and returns the offset after them. */
   copyTo(target: Uint8Array, offset: number, start: number, end: number): number {
     const bytes = (end - start) * 4;
-    target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), offset);
+    if (bytes >= SHORT_COPY_BYTES) target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), offset);
+    else for (let i = start; i < end; i++) putU32(target, offset + 4 * (i - start), this.#words[i] ?? 0);
     return offset + bytes;
   }
 }

@@ -36,6 +36,25 @@ export function shardIndexOf({ shards }: ShardMap, key: Uint8Array): number {
   return low;
 }
 
+/** Like `shardIndexOf` for the UTF-8 bytes of `key`. Encodes the key only if its ASCII prefix does not decide. */
+export function shardIndexOfText(map: ShardMap, key: string): number {
+  let low = 0;
+  let high = map.shards.length;
+  while (high - low > 1) {
+    const middle = (low + high) >>> 1;
+    const start = map.shards[middle]?.start ?? NO_BYTES;
+    let difference = 0;
+    for (let i = 0; difference === 0 && i < start.length; i++) {
+      const unit = i < key.length ? key.charCodeAt(i) : -1;
+      if (unit > 0x7f) return shardIndexOf(map, Buffer.from(key));
+      difference = (start[i] ?? 0) - unit;
+    }
+    if (difference > 0) high = middle;
+    else low = middle;
+  }
+  return low;
+}
+
 /**
  * Returns the union of two maps. A group's start key never changes, so each map is correct for the groups that it
  * lists, but a restarted node may list only some of them. If two groups have the same start key, the one with the

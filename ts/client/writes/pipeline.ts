@@ -685,7 +685,9 @@ class WriteSession implements SessionCredentials {
 
   remove(batch: SessionBatch): void {
     const index = this.batches.indexOf(batch);
-    if (index >= 0) this.batches.splice(index, 1);
+    // Results usually arrive in order, and `shift` allocates nothing.
+    if (index === 0) this.batches.shift();
+    else if (index > 0) this.batches.splice(index, 1);
   }
 
   /** Removes and returns `from` and all later batches. */
