@@ -36,6 +36,9 @@ async function startShardedCluster(
   const connect = (): Promise<Client> => cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS });
   const [client, other] = await Promise.all([connect(), connect()]);
   for (const key of INITIAL_SPLITS) await client.cluster.split(key);
+  // Different leaders make the transactions cross the network.
+  for (const [i, { id }] of (await client.cluster.shards()).shards.entries())
+    await client.cluster.lead(i + 1, { shard: id });
   return { cluster, client, kvs: [client.as('utf8', 'utf8'), other.as('utf8', 'utf8')] };
 }
 

@@ -46,6 +46,7 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     isLeader: () => true,
     nodes: () => nodes,
     sendCommand: (command) => commands.push(command),
+    loadReportIntervalMs: 2_000,
     scheduleTick: () => undefined,
     logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });

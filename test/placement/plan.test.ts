@@ -52,7 +52,9 @@ const eligibleNodes = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[]
 const countsPerNode = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
   availableIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
 const replicaCounts = (layout: Layout): number[] => countsPerNode(layout, ({ nodes }, id) => nodes.includes(id));
-const leaderCounts = (layout: Layout): number[] => countsPerNode(layout, ({ leader }, id) => leader === id);
+const copysetOf = ({ nodes }: PlanShard): string => [...nodes].sort().join();
+const unlabeledNodes = (length: number): PlanNode[] =>
+  Array.from({ length }, (_, i) => ({ id: i + 1, machine: '', zone: '', remainsInCluster: true, isHealthy: true }));
 const maxMinusMin = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
 /**
@@ -71,22 +73,6 @@ function placementChoices(before: Layout, after: Layout): Choice[][] {
     const minimum = Math.min(...sets.map(colocationPenalty));
     const ids = sets.filter((set) => colocationPenalty(set) === minimum).map((set) => set.map(({ id }) => id));
     return ids.map((set) => ({ ids: set, cost: set.filter((id) => !oldShard.nodes.includes(id)).length }));
-  });
-}
-
-/**
- * Returns, for each shard with a leader (`leader` is not 0), the nodes that may be its next leader. The `cost` is 1 if
- * the leader changes. An unhealthy leader that keeps its replica is not changed.
- */
-function leaderChoices(before: Layout, after: Layout): Choice[][] {
-  const withLeader = pairShards(before, after).filter(({ oldShard }) => oldShard.leader !== 0);
-  return withLeader.map(({ oldShard, newShard }) => {
-    const kept = oldShard.nodes.filter((id) => newShard.nodes.includes(id));
-    const healthy = kept.filter((id) => availableIds(before).includes(id));
-    const next = kept.includes(oldShard.leader) && !healthy.includes(oldShard.leader) ? [oldShard.leader] : healthy;
-    return next.length === 0
-      ? [{ ids: [], cost: 1 }]
-      : next.map((id) => ({ ids: [id], cost: Number(id !== oldShard.leader) }));
   });
 }
 
@@ -144,6 +130,15 @@ describe('replica placement', () => {
     });
   });
 
+  test('a cluster that grows by multiples of three nodes consists of disjoint copysets', () => {
+    for (const sizes of [[9], [6, 9]]) {
+      const shards = Array.from({ length: 65 }, (_, group) => ({ group, nodes: [1, 2, 3], leader: 1, pinned: null }));
+      let layout: Layout = { nodes: [], shards, replicas: 3 };
+      for (const size of sizes) layout = converged({ ...layout, nodes: unlabeledNodes(size) });
+      assert.deepEqual(new Set(layout.shards.map(copysetOf)), new Set(['1,2,3', '4,5,6', '7,8,9']));
+    }
+  });
+
   test('a pinned shard is placed on its pinned nodes, and ineligible ones are replaced', () => {
     forAllLayouts(ALL_FEATURES, (before) => {
       for (const { oldShard, newShard } of pairShards(before, afterPlan(before))) {
@@ -175,13 +170,27 @@ describe('leader placement', () => {
     });
   });
 
-  test('leader counts are as balanced as the replica placement allows', () => {
-    forAllLayouts(ALL_FEATURES, (before) => {
-      if (availableIds(before).length === 0) return;
-      const after = afterPlan(before);
-      const { sumOfSquares: minimum } = findOptimum(availableIds(before), leaderChoices(before, after));
-      assert.equal(sumOfSquares(leaderCounts(after)), minimum);
+  test('shards with the same nodes have one leader, and moving them together would gain little', () => {
+    forAllLayouts({ labels: true, pins: true, shardsMax: 12 }, (layout) => {
+      const { shards } = converged(layout);
+      const ledBy = (id: number): number => shards.filter(({ leader }) => leader === id).length;
+      for (const shard of shards) {
+        const bundle = shards.filter((other) => copysetOf(other) === copysetOf(shard));
+        assert.ok(bundle.every(({ leader }) => leader === shard.leader));
+        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * bundle.length > ledBy(shard.leader)));
+      }
     });
+  });
+
+  test('scattered leaders gather on the node that leads most of them', () => {
+    const shards = [1, 3, 3, 2, 3].map((leader, group) => ({ group, nodes: [1, 2, 3], leader, pinned: null }));
+    assert.deepEqual(Object.fromEntries(planPlacement(unlabeledNodes(3), shards, 3).leaders), { 0: 3, 3: 3 });
+  });
+
+  test('balancing the counts does not counteract a choice by load', () => {
+    const shard = (group: number, nodes: number[]) => ({ group, nodes, leader: 2, pinned: nodes });
+    const shards = [{ ...shard(2, [1, 2, 3]), leaderByLoad: 2 }, shard(3, [1, 2, 4])];
+    assert.equal(planPlacement(unlabeledNodes(4), shards, 3).leaders.size, 0);
   });
 
   test('if the leader and a follower share a zone, the follower is moved', () => {
@@ -217,19 +226,6 @@ describe('minimal movement', () => {
       const after = afterPlan(joined);
       assert.ok(copyTargets(joined, after).every((to) => to === id));
       assert.ok(maxMinusMin(replicaCounts(after)) <= 1);
-      const { leaders } = plan(joined);
-      for (const { oldShard, newShard } of pairShards(joined, after)) {
-        if (!leaders.has(oldShard.group) || !newShard.nodes.includes(oldShard.leader)) continue;
-        const kept = after.shards.map((shard) =>
-          shard === newShard ? { ...newShard, leader: oldShard.leader } : shard,
-        );
-        const isLessBalancedIfKept =
-          sumOfSquares(leaderCounts({ ...after, shards: kept })) > sumOfSquares(leaderCounts(after));
-        assert.ok(
-          isLessBalancedIfKept,
-          'a leader that keeps its replica changes only if that improves the leader balance',
-        );
-      }
     });
   });
 
@@ -260,7 +256,7 @@ describe('minimal movement', () => {
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
     const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
     const start = converged({ nodes, shards, replicas: 3 });
-    assert.deepEqual([replicaCounts(start), leaderCounts(start)], [Array(9).fill(120), Array(9).fill(40)]);
+    assert.deepEqual(replicaCounts(start), Array(9).fill(120));
 
     const withLeavingNode = { ...start, nodes: nodes.map((entry) => ({ ...entry, remainsInCluster: entry.id !== 9 })) };
     const afterLeave = converged(withLeavingNode);
@@ -280,7 +276,6 @@ describe('minimal movement', () => {
     );
     // All 90 copies go to node 10.
     assert.deepEqual(copyTargets(joined, afterJoin), Array(90).fill(10));
-    assert.equal(maxMinusMin(leaderCounts(afterJoin)), 0);
 
     const withZoneDown = { ...start, nodes: nodes.map((entry) => ({ ...entry, isHealthy: entry.zone !== 'z0' })) };
     assert.deepEqual([...plan(withZoneDown).placements], [], 'replicas stay on unhealthy nodes, which may recover');

@@ -157,7 +157,7 @@ test('a watch ends when its signal aborts, its iterator returns, or its client c
 
 for (const nodes of [1, 5]) {
   test(`an aborted watch frees its slot at once in a ${nodes}-node cluster`, async () => {
-    await using harness = await ShardedHarness.open({ seed: 5, nodes, splits: '5' });
+    await using harness = await ShardedHarness.open({ seed: 5, nodes, splits: '5', spreadLeaders: true });
     const countWatchers = (): number =>
       harness.sim.ids.reduce((sum, id) => sum + harness.sim.kvNode(id).metrics().watchers, 0);
     // The first round is forwarded to the shards' leaders, and the second uses the client's connections to them.
@@ -208,7 +208,7 @@ for (const splits of ['', 'm']) {
 }
 
 test('a watch keeps delivering changes while the disk of any one node is stalled', async () => {
-  await using harness = await ShardedHarness.open({ seed: 9, nodes: 3 });
+  await using harness = await ShardedHarness.open({ seed: 9, nodes: 3, spreadLeaders: true });
   const events = collectEvents((await harness.connect()).as('utf8', 'utf8').watch({ initial: true }));
   await harness.runUntil(() => events.includes('ready'), 'the ready event');
   for (const id of harness.sim.ids) {

@@ -72,6 +72,14 @@ test('consistency checks complete, and are interrupted, while nodes crash and sh
   for (const outcome of ['consistent', 'incomplete']) assert.ok(log.includes(`"outcome":"${outcome}"`), outcome);
 });
 
+test('load moves leaders off saturated nodes', async () => {
+  const settings = ['nodes=3', 'placementEveryMs=1500', 'faults=client-reset', 'safetyMs=10000'];
+  let hasMoved = false;
+  for (let seed = 1; seed <= 8 && !hasMoved; seed++)
+    hasMoved = (await run(seed, ...settings)).log.includes('moving busy leaders');
+  assert.ok(hasMoved);
+});
+
 test('snapshots that are forced on followers are installed, and violate no invariant', async () => {
   const faults = 'faults=force-snapshot,transfer-leadership';
   const { log } = await run(4, 'nodes=3', faults, 'faultEveryMs=300', 'safetyMs=5000');

@@ -63,6 +63,8 @@ export interface NodeObserver extends ReplicaObserver {
   onLog?(node: SimulatedNode, text: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
+/** Short enough that load moves leaders within a run: they spread after 0.5 s, and gather after 15 s. */
+const LOAD_REPORT_INTERVAL_MS = 100;
 const LOG_LINES_MAX = 200;
 
 export class SimulatedNode extends SimulatedDisk {
@@ -77,6 +79,8 @@ export class SimulatedNode extends SimulatedDisk {
   build = BUILD; // the eraft version of the next process
   /** The factor by which disk work is slowed down. */
   diskSlowdown = 1;
+  /** The CPU utilization that the node reports, from 0 to 1. While it is undefined, the node reports no load. */
+  utilization: number | undefined;
   /** The fatal error of the current process, if any. */
   failure: EraftError | null = null;
   /** The meta group's configuration, as the node last knew it. */
@@ -207,6 +211,7 @@ export class SimulatedNode extends SimulatedDisk {
         random,
         unixMs: this.unixMs,
         build: this.build,
+        cpu: { intervalMs: LOAD_REPORT_INTERVAL_MS, sample: () => this.utilization },
         network: (id) => {
           this.#id = id;
           this.endpoint = hub.endpoint(id, clock);

@@ -204,6 +204,7 @@ export class Simulation implements SimulationContext {
     this.#placementChanger = new PlacementChanger({
       sim: this,
       prng: new Prng(options.seed, 'placer'),
+      utilizationPrng: new Prng(options.seed, 'utilization'),
       meanIntervalMs: options.placementEveryMs,
       splitLimits: { size: options.splitSize || null, load: options.splitLoad || null }, // null disables a limit
       splitKeys: this.#workload.keys,

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
+import { type CpuMonitor, systemCpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
 import { clearInterval, setInterval } from '../base/timers.js';
 import type { BusyPoller } from '../multiraft/busy-poll.js';
@@ -131,6 +132,7 @@ export class KvNode {
         events,
         certificates,
         vitals: this.#vitals,
+        cpu: cpuMonitorOf(options, busyPoller),
       },
       settings,
     );
@@ -327,6 +329,10 @@ export class KvNode {
     await this.#network.close();
     await this.#storage.close();
   }
+}
+
+function cpuMonitorOf({ environment }: KvNodeOptions, busyPoller: BusyPoller | undefined): CpuMonitor | undefined {
+  return environment?.cpu ?? (environment?.clock ? undefined : systemCpuMonitor(() => busyPoller?.polledMs ?? 0));
 }
 
 /** @param inDoubt - True if the request may have been applied. */

@@ -1,6 +1,7 @@
 // The options of a node, their validation, and the settings derived from them.
 import type { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
+import type { CpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
@@ -52,6 +53,8 @@ export interface Environment {
   readonly random: Random;
   /** The wall clock, in milliseconds since 1970. It measures downtime, and decides when tokens expire. */
   readonly unixMs: () => number;
+  /** If the clock is replaced but this is not, the node reports no load. */
+  readonly cpu: CpuMonitor | undefined;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
   readonly build: Build;

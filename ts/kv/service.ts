@@ -25,6 +25,7 @@
 import type { EventEmitter } from 'node:events';
 import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
+import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
@@ -36,6 +37,7 @@ import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft
 import type { RequestTags } from '../multiraft/request-tags.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
+import type { LoadReport } from '../proto/control-messages.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
@@ -44,6 +46,7 @@ import type { GroupRange, Storage } from '../storage/index.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinRequest, Network } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
+import { LoadReporter } from './admin/load-reporter.js';
 import { MembershipHandler } from './admin/membership-handler.js';
 import { PlacementHandler } from './admin/placement-handler.js';
 import type { AccessControl } from './auth/access-control.js';
@@ -123,6 +126,7 @@ interface KvServiceDeps {
   readonly certificates: ReadonlySet<TlsContext>;
   /** Measures this machine's health for the node's status. Undefined in the simulator. */
   readonly vitals: VitalSigns | undefined;
+  readonly cpu: CpuMonitor | undefined;
 }
 
 /**
@@ -242,8 +246,10 @@ export class KvService implements MultiRaftService {
     this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
+    const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
+    const loadReporter = new LoadReporter(deps.cpu, this.#shards, (report) => commands.sendLoadReport(report));
     this.#placement = new PlacementHandler(
-      { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher },
+      { cluster, turns, stateMachine, network, clock, logger, limits, client, dispatcher, loadReportIntervalMs },
       deps.shardMap,
       segmentBytes,
       (command) => commands.sendPlacementCommand(command),
@@ -259,6 +265,7 @@ export class KvService implements MultiRaftService {
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
+      loadReporter,
       members,
       backups,
       crossShardSnapshots,
@@ -516,6 +523,10 @@ export class KvService implements MultiRaftService {
     const { wallClocks } = this.#deps;
     if (wallClocks.hasJumped) for (const { expiry } of this.#shards.values()) expiry.onWallClockJump();
     this.#localShards.tick();
+  }
+
+  onLoadReport(from: number, report: LoadReport): void {
+    this.#placement.onLoadReport(from, report);
   }
 
   onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {

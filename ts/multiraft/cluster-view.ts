@@ -2,7 +2,7 @@ import type { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import type { ShardMapView } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
-import type { ControlMessage } from '../proto/control-messages.js';
+import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
 import type { ConsistencyStatus } from '../proto/status.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
@@ -200,6 +200,8 @@ export interface NodeCommands {
   advertiseClientAddress(address: string): void;
   /** Asks a shard's last known leader to split it, or to move its replicas or leader. Delivery is not guaranteed. */
   sendPlacementCommand(command: ControlMessage): void;
+  /** Sends this node's load to the meta group's leader. Delivery is not guaranteed. */
+  sendLoadReport(report: LoadReport): void;
   /** See `ConsistencyChecker.poll`. Returns undefined if this node has no replica of the group. */
   pollConsistency(groupId: number, request: ConsistencyRequest): ConsistencyReply | undefined;
   /** Stops the node for good after a fatal error: it no longer responds, sends or writes. The process keeps running. */

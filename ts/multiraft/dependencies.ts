@@ -5,6 +5,7 @@ import type { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
 import type { Labels } from '../base/labels.js';
 import type { Logger } from '../base/logger.js';
+import type { LoadReport } from '../proto/control-messages.js';
 import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
@@ -45,6 +46,8 @@ export interface MultiRaftService {
    * responds through `request`.
    */
   onJoinRequest(frame: Uint8Array, connection: JoinRequest): void;
+  /** Called on the meta group's leader with the load of a node, which may be this one. */
+  onLoadReport(from: number, report: LoadReport): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
   /** Called when this node has failed. No pending request will complete. */

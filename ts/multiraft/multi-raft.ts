@@ -27,7 +27,7 @@
 import { EraftError } from '../base/errors.js';
 import { ShardMapCache } from '../placement/shard-map-cache.js';
 import type { ConsistencyReply, ConsistencyRequest } from '../proto/consistency.js';
-import type { ControlMessage } from '../proto/control-messages.js';
+import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import { ClusterView, type NodeCommands, type RunState, type TurnRequests } from './cluster-view.js';
 import { CoalescingTimer } from './coalescing-timer.js';
@@ -260,6 +260,13 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const leader = this.shardMap.find(command.group)?.leader ?? 0;
     if (leader === this.nodeId) this.#placementCommands.handle(command);
     else if (leader !== 0) this.#controlMessages.send(leader, command);
+    this.requestTurn();
+  }
+
+  sendLoadReport(report: LoadReport): void {
+    const { leader } = this.metaReplica;
+    if (leader === this.nodeId) this.#service?.onLoadReport(leader, report);
+    else if (leader !== 0) this.#controlMessages.send(leader, report);
     this.requestTurn();
   }
 

@@ -1,12 +1,11 @@
-// The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas, or how many leaderships,
-// each node has. A "unit" is one replica or leadership, and a "move" gives one shard's unit to another node. A
-// `CandidateNode` is a node that the plan may use. A `TargetPlacement` is the planned nodes and leader of one shard;
-// only that plan is changed here.
+// The balancing algorithm of the placement planner (plan.ts). It evens out how many replicas each node has. A "unit" is
+// one replica, and a "move" gives one shard's unit to another node. A `CandidateNode` is a node that the plan may use. A
+// `TargetPlacement` is the planned nodes of one shard; only that plan is changed here.
 import type { CandidateNode, CandidateNodes } from './candidate-nodes.js';
 import type { MoveCandidates } from './move-candidates.js';
 import type { TargetPlacement } from './target-placement.js';
 
-/** A resource that the planner spreads evenly over nodes: replicas or leaderships. */
+/** A resource that the planner spreads evenly over nodes. */
 export interface BalancedResource {
   countOn(node: CandidateNode): number;
   /** Returns the shards whose unit may be moved off this node. */

@@ -1,8 +1,9 @@
 import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { ControlMessage } from '../proto/control-messages.js';
+import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
 import type { Configuration, PlacementRequest } from '../proto/placement.js';
 import { LayoutHistory } from './layout-history.js';
+import { LeaderLoadBalancer } from './leader-load.js';
 import { MoveScheduler } from './move-scheduler.js';
 import { PlacementOverrides } from './overrides.js';
 import { PlacementRequests, type RequestCallback } from './requests.js';
@@ -23,6 +24,8 @@ export interface PlacementControllerDeps extends ClusterFacts {
   readonly sendCommand: (command: ControlMessage) => void;
   /** Requests a call to `tick` soon. */
   readonly scheduleTick: () => void;
+  /** How often each node reports its load. */
+  readonly loadReportIntervalMs: number;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
 
@@ -49,6 +52,7 @@ export class PlacementController {
   readonly #history: LayoutHistory;
   readonly #overrides: PlacementOverrides;
   readonly #moves: MoveScheduler;
+  readonly #leaderLoad: LeaderLoadBalancer;
   readonly #view: PlacementView;
   readonly #requests: PlacementRequests;
   /** True once this leader has read the layout history and the overrides. */
@@ -67,6 +71,7 @@ export class PlacementController {
     this.#history = new LayoutHistory(systemKeys, deps.logger);
     this.#overrides = new PlacementOverrides(systemKeys);
     this.#moves = new MoveScheduler(this.#overrides);
+    this.#leaderLoad = new LeaderLoadBalancer(this.#overrides, deps.loadReportIntervalMs);
     this.#view = new PlacementView(cluster, shardMap, this.#overrides, this.#history);
     this.#requests = new PlacementRequests(cluster, this.#view, {
       shardMap,
@@ -91,6 +96,10 @@ export class PlacementController {
     if (!this.#requests.add(request, isCallerWaiting, done)) return;
     this.#reconciledVersion = -1;
     this.#deps.scheduleTick();
+  }
+
+  onLoadReport(node: number, report: LoadReport, now: number): void {
+    this.#leaderLoad.onReport(node, report, now);
   }
 
   /** Whether any request is pending. If so, `tick` should be called in every iteration of the event loop. */
@@ -157,6 +166,7 @@ export class PlacementController {
     if (this.hasPendingRequests) await this.#requests.advanceAll();
     if (!this.#deps.isSharded() || !this.#deps.shardMap.isComplete) return;
     await this.#removeObsoleteOverrides();
+    await this.#balanceLoad(now);
     if (now - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
     const inputs = JSON.stringify([
@@ -173,8 +183,16 @@ export class PlacementController {
     this.#lastPlan = { inputs, at: now, converged };
   }
 
+  async #balanceLoad(now: number): Promise<void> {
+    const { nodes, shardMap, logger } = this.#deps;
+    const { spread, gathered } = await this.#leaderLoad.update(nodes, shardMap.shards, now);
+    if (spread > 0) logger.info('moving busy leaders off a saturated node', { shards: spread });
+    if (gathered > 0) logger.info('gathering leaders, because their load has fallen', { shards: gathered });
+  }
+
   async #load(): Promise<void> {
     this.#isLoaded = false;
+    this.#leaderLoad.reset();
     await this.#history.load();
     this.#restoreDescriptors();
     await this.#overrides.load();
@@ -209,6 +227,9 @@ export class PlacementController {
     await this.#overrides.pinnedNodes.removeWhere((_, nodes) => !nodes.every((id) => members.has(id)));
     await this.#overrides.preferredLeaders.removeWhere(
       (group, node) => !this.#deps.shardMap.nodesOf(group).includes(node),
+    );
+    await this.#overrides.leadersByLoad.removeWhere(
+      (group, { node }) => !this.#deps.shardMap.nodesOf(group).includes(node),
     );
   }
 

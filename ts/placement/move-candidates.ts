@@ -2,8 +2,8 @@ import type { CandidateNode } from './candidate-nodes.js';
 import type { TargetPlacement } from './target-placement.js';
 
 /**
- * The shards whose replica or leadership the placement planner (balance.ts) can move off one node. Each shard is
- * represented by its `TargetPlacement`, its planned nodes and leader.
+ * The shards whose replica the placement planner (balance.ts) can move off one node. Each shard is
+ * represented by its `TargetPlacement`, its planned nodes.
  */
 export class MoveCandidates implements Iterable<TargetPlacement> {
   readonly #placements: TargetPlacement[] = [];

@@ -53,6 +53,7 @@ export class MoveScheduler {
         leader,
         pinned,
         preferredLeader: this.#overrides.preferredLeaders.get(group),
+        leaderByLoad: this.#overrides.leadersByLoad.get(group)?.node,
         diverged: verdict?.diverged,
       };
     });

@@ -1,5 +1,6 @@
 // Placement overrides are an operator's choices for shards: their nodes, their leader and the replication factor. The
 // placement controller, which runs on one elected node, stores them in the cluster's metadata (system keys).
+// It stores its own choices of leaders by load in the same way.
 import { EraftError } from '../base/errors.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { type SystemKeys, zeroPad } from './system-keys.js';
@@ -89,9 +90,17 @@ class PerShardOverrides<T> {
   async set(group: number, override: T): Promise<boolean> {
     const json = JSON.stringify(override);
     if (json === JSON.stringify(this.#byGroup.get(group))) return false;
-    await this.#writer.write([{ put: this.#prefix + group, value: json }]);
-    this.#byGroup.set(group, override);
+    await this.setAll(new Map([[group, override]]));
     return true;
+  }
+
+  /** Stores the overrides of several shards atomically. */
+  async setAll(overrides: ReadonlyMap<number, T>): Promise<void> {
+    if (overrides.size === 0) return;
+    await this.#writer.write(
+      [...overrides].map(([group, value]) => ({ put: this.#prefix + group, value: JSON.stringify(value) })),
+    );
+    for (const [group, override] of overrides) this.#byGroup.set(group, override);
   }
 
   async removeWhere(predicate: (group: number, override: T) => boolean): Promise<void> {
@@ -106,6 +115,12 @@ class PerShardOverrides<T> {
   }
 }
 
+/** The node to which load has moved a shard's leader, and the shard's request rate at that time. */
+export interface LoadAssignment {
+  readonly node: number;
+  readonly opsPerSecond: number;
+}
+
 /**
  * The placement overrides that operators have set, which every plan must respect. They are stored in system keys, so
  * they survive a change of controller.
@@ -115,6 +130,8 @@ export class PlacementOverrides {
   readonly pinnedNodes: PerShardOverrides<readonly number[]>;
   /** The node that should lead each shard whenever it can. */
   readonly preferredLeaders: PerShardOverrides<number>;
+  /** Set by the controller itself (leader-load.ts). */
+  readonly leadersByLoad: PerShardOverrides<LoadAssignment>;
   readonly #writer: FencedWriter;
   #replicationFactor: number | undefined;
 
@@ -122,6 +139,7 @@ export class PlacementOverrides {
     this.#writer = new FencedWriter(systemKeys);
     this.pinnedNodes = new PerShardOverrides(this.#writer, 'pin/');
     this.preferredLeaders = new PerShardOverrides(this.#writer, 'leader/');
+    this.leadersByLoad = new PerShardOverrides(this.#writer, 'load/');
   }
 
   /** The number of replicas for unpinned shards, or undefined if no operator has set it. */
@@ -138,6 +156,7 @@ export class PlacementOverrides {
     await this.#writer.fenceEarlierWrites();
     await this.pinnedNodes.load();
     await this.preferredLeaders.load();
+    await this.leadersByLoad.load();
     this.#replicationFactor =
       Number((await this.#writer.scan(REPLICATION_FACTOR_KEY)).get(REPLICATION_FACTOR_KEY)) || undefined;
   }
@@ -148,7 +167,7 @@ export class PlacementOverrides {
     this.#replicationFactor = count;
   }
 
-  /** Removes all overrides of a shard. */
+  /** Removes the operator's overrides of a shard. */
   async clearShard(shard: number): Promise<void> {
     for (const overrides of [this.pinnedNodes, this.preferredLeaders])
       await overrides.removeWhere((group) => group === shard);
@@ -156,6 +175,6 @@ export class PlacementOverrides {
 
   /** Returns a value whose JSON changes only if an override changes. */
   toJSON(): unknown {
-    return [this.pinnedNodes, this.preferredLeaders, this.#replicationFactor];
+    return [this.pinnedNodes, this.preferredLeaders, this.leadersByLoad, this.#replicationFactor];
   }
 }

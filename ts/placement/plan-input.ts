@@ -34,6 +34,8 @@ export interface PlanShard {
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
   readonly preferredLeader?: number | undefined;
+  /** The node that should lead to relieve a saturated one (leader-load.ts). `preferredLeader` takes precedence. */
+  readonly leaderByLoad?: number | undefined;
   /** The nodes whose replica has diverged. It must not lead, and is the first to be removed. */
   readonly diverged?: readonly number[] | undefined;
 }

@@ -6,15 +6,18 @@
 //
 // `planPlacement` shows the steps in order. They use:
 // - candidate-nodes.ts: the usable nodes, and the penalty for sharing a machine or zone.
-// - target-placement.ts: the planned nodes and leader of one shard.
+// - target-placement.ts: the planned nodes and eligible leaders of one shard.
 // - leader-latency.ts: whether a node's links are too slow for it to lead a shard.
+// - copysets.ts: moves that keep the number of distinct node sets low.
 // - balance.ts: the algorithm that balances a resource with few moves.
-// - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
+// - replica-balance.ts: the allowed moves of replicas.
 // - move-candidates.ts: the shards that can be moved off each node.
+// - leader-bundles.ts: one leader for the shards that share their nodes.
 
 import { balance } from './balance.js';
 import { CandidateNodes } from './candidate-nodes.js';
-import { LeaderBalance } from './leader-balance.js';
+import { placeWholeShards } from './copysets.js';
+import { planLeaders } from './leader-bundles.js';
 import type { PlanNode, PlanShard } from './plan-input.js';
 import { ReplicaBalance } from './replica-balance.js';
 import { TargetPlacement } from './target-placement.js';
@@ -28,8 +31,8 @@ export interface Plan {
 
 /**
  * Plans the nodes and the leader of every shard. Each shard gets `replicationFactor` replicas, or one per node if there
- * are fewer nodes. The first goal is to spread them over machines and zones. The second is to balance replica and
- * leader counts with as few moves as possible.
+ * are fewer nodes. The first goal is to spread them over machines and zones. The second is to balance replica
+ * counts with as few moves as possible. Shards with the same nodes get the same leader.
  *
  * Only a node that already has a replica can become leader. After the replicas have moved, the next plan may therefore
  * change leaders, and the plan after that is empty.
@@ -44,12 +47,12 @@ export function planPlacement(
     .sort((a, b) => a.group - b.group)
     .map((shard) => new TargetPlacement(shard, usableNodes, replicationFactor));
   for (const target of targets) target.chooseNodes(usableNodes);
+  placeWholeShards(targets, usableNodes);
   // The first pass allows only moves that copy no more data than is already planned.
   balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ true));
   balance(usableNodes, new ReplicaBalance(targets, usableNodes, /* noExtraCopies */ false));
-  for (const target of targets) target.chooseLeader(usableNodes);
-  balance(usableNodes, new LeaderBalance(targets));
-  return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
+  for (const target of targets) target.findEligibleLeaders(usableNodes);
+  return { placements: collectMoves(targets), leaders: planLeaders(targets) };
 }
 
 /** Orders the moves by priority (0 is the most urgent), and then by how few replicas the shard currently has. */
@@ -61,12 +64,4 @@ function collectMoves(targets: readonly TargetPlacement[]): Plan['placements'] {
   return new Map(
     moving.map(({ target }) => [target.shard.group, target.nodes.map((node) => node.id).sort((a, b) => a - b)]),
   );
-}
-
-function collectLeaderChanges(targets: readonly TargetPlacement[]): Plan['leaders'] {
-  const leaders = new Map<number, number>();
-  for (const { leader, shard } of targets) {
-    if (leader !== null && leader.id !== shard.leader) leaders.set(shard.group, leader.id);
-  }
-  return leaders;
 }

@@ -9,7 +9,7 @@ import type { PlanShard } from './plan-input.js';
 const NO_NODES: readonly CandidateNode[] = [];
 
 /**
- * The planned nodes and leader of one shard. The placement planner (plan.ts) refines it step by step.
+ * The planned nodes and eligible leaders of one shard. The placement planner (plan.ts) refines it step by step.
  *
  * An operator may pin a shard to certain nodes, or set its preferred leader. Otherwise nodes are chosen for a low
  * colocation penalty, the cost of replicas sharing a machine or zone.
@@ -25,7 +25,6 @@ export class TargetPlacement {
   /** The target number of replicas. */
   readonly replicaCount: number;
   #nodes: readonly CandidateNode[];
-  #leader: CandidateNode | null = null;
   #eligibleLeaders = NO_NODES;
 
   constructor(shard: PlanShard, usableNodes: CandidateNodes, replicationFactor: number) {
@@ -51,14 +50,6 @@ export class TargetPlacement {
   /** The planned nodes. This is the same array as `currentNodes` until the plan changes the shard. */
   get nodes(): readonly CandidateNode[] {
     return this.#nodes;
-  }
-
-  /**
-   * The planned leader. Null if no node is eligible, or if the shard currently has no leader, since a transfer needs
-   * one.
-   */
-  get leader(): CandidateNode | null {
-    return this.#leader;
   }
 
   /** The nodes that may become leader: they have a replica now, keep it, and are able to lead. */
@@ -127,11 +118,10 @@ export class TargetPlacement {
   }
 
   /**
-   * Chooses the preferred leader if it is eligible, else the current leader if its node keeps the shard, else the
-   * eligible node that leads the fewest shards.
+   * Determines `eligibleLeaders`. An operator's choice excludes all other nodes, and so does, failing that, a choice by
+   * load. An unhealthy leader is left alone, because it transfers its leadership itself if it has to.
    */
-  chooseLeader(usableNodes: CandidateNodes): void {
-    if (this.shard.leader === 0) return;
+  findEligibleLeaders(usableNodes: CandidateNodes): void {
     const { diverged = [] } = this.shard;
     const kept =
       this.#nodes === this.currentNodes && diverged.length === 0
@@ -139,22 +129,13 @@ export class TargetPlacement {
         : this.currentNodes.filter((node) => this.#nodes.includes(node) && !diverged.includes(node.id));
     const canLead = (node: CandidateNode): boolean =>
       node.canLead && !usableNodes.isSlowLeader(node.id, this.shard.nodes);
-    this.#eligibleLeaders = kept.every(canLead) ? kept : kept.filter(canLead);
-    const preferred = this.#eligibleLeaders.find((candidate) => candidate.id === this.shard.preferredLeader);
-    if (preferred !== undefined) this.#eligibleLeaders = [preferred];
-    let chosen = preferred ?? kept.find((node) => node.id === this.shard.leader);
-    if (chosen === undefined) {
-      const eligible = this.#eligibleLeaders.length > 0 ? this.#eligibleLeaders : kept.filter((node) => node.isHealthy);
-      for (const candidate of eligible)
-        if (chosen === undefined || candidate.leaderCount < chosen.leaderCount) chosen = candidate;
-    }
-    if (chosen !== undefined) this.setLeader(chosen);
-  }
-
-  setLeader(node: CandidateNode): void {
-    if (this.#leader !== null) this.#leader.leaderCount -= 1;
-    node.leaderCount += 1;
-    this.#leader = node;
+    const able = kept.filter(canLead);
+    const chosen =
+      able.find(({ id }) => id === this.shard.preferredLeader) ??
+      able.find(({ id }) => id === this.shard.leaderByLoad) ??
+      kept.find(({ id, isHealthy }) => id === this.shard.leader && (!isHealthy || able.length === 0));
+    if (chosen !== undefined) this.#eligibleLeaders = [chosen];
+    else this.#eligibleLeaders = able.length > 0 ? able : kept.filter((node) => node.isHealthy);
   }
 
   /** Whether the planned nodes differ from the current ones. False if the plan found no node for the shard. */

@@ -90,7 +90,18 @@ interface ClockRequest {
   readonly sentAtUnixMs: number;
 }
 
+export const LOAD_REPORT_LEADERS_MAX = 1_024;
+
+/** To the placement controller: the sender's CPU utilization and its busiest leaders. `group` is the meta group. */
+export interface LoadReport {
+  readonly type: 'load';
+  readonly group: number;
+  readonly utilizationPercent: number;
+  readonly leaders: readonly { readonly group: number; readonly opsPerSecond: number }[];
+}
+
 export type ControlMessage =
+  | LoadReport
   | ReplicaTaskRequest
   | ReplicaTaskReport
   /** To a leader: the sender received a Raft message for a replica that it does not have. */
@@ -229,6 +240,10 @@ const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<
     id: isId,
     result: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
     problem: isOptional(isString(TASK_TEXT_LENGTH_MAX)),
+  },
+  load: {
+    utilizationPercent: isNonNegativeInteger,
+    leaders: isListOf(hasFields({ group: isUint32Id, opsPerSecond: isNonNegativeInteger }), LOAD_REPORT_LEADERS_MAX),
   },
   replicaMissing: {},
   replicaCreated: {},

@@ -73,6 +73,7 @@ const NON_APPEND_MESSAGES: Message[] = [
 const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'createReplica', group: 2, replica: 3, isVoter: true, index: 4, conf: 'AA==', start: 'é' },
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
+  { type: 'load', group: 1, utilizationPercent: 90, leaders: [{ group: 2, opsPerSecond: 100 }] },
   { type: 'digest', group: 1, sums: [5] },
   { type: 'ping', group: 1, sentAt: 5, links: [{ node: 2, roundTripMs: 3 }, { node: 3 }] },
   { type: 'pong', group: 1, sentAt: 5 },

@@ -42,7 +42,7 @@ function inProcessClient({ sim }: ShardedHarness, node: number): KeyValueClient 
 
 for (const nodes of [3, 5]) {
   test(`when two of ${nodes} nodes lose their link, both give up their leaderships and cross-shard operations succeed`, async () => {
-    await using harness = await ShardedHarness.open({ seed: nodes, nodes });
+    await using harness = await ShardedHarness.open({ seed: nodes, nodes, spreadLeaders: true });
     const { sim, textKv } = harness;
     await harness.runUntil(() => nodesThatLead(harness).size === nodes, 'every node to lead a shard');
     const a = sim.leader();
@@ -200,7 +200,7 @@ test('partial partitions never leave a quiesced shard with two leaders', async (
 });
 
 test('a flapping link does not move leadership back and forth', async () => {
-  await using harness = await ShardedHarness.open({ seed: 12, nodes: 3 });
+  await using harness = await ShardedHarness.open({ seed: 12, nodes: 3, spreadLeaders: true });
   const flap = async (): Promise<void> => {
     partitionPair(harness, 1, 2);
     await harness.runFor(8_000);

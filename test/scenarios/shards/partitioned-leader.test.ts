@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 test('clients switch away from a partitioned former leader quickly, even with a long request timeout', async () => {
-  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '369' });
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 3, splits: '369', spreadLeaders: true });
   const { sim, textKv } = harness;
   const leaderOf = (group: number, candidates = sim.ids): number =>
     candidates.find((id) => sim.node(id).multiRaft?.find(group)?.role === 'leader') ?? 0;

@@ -161,7 +161,10 @@ test('a preferred leader leads its shards whenever it is up, until the overrides
   await harness.start(node);
   assert.deepEqual(await leaders(), [node, node, node]);
   for (const shard of ids) await harness.runUntilDone(harness.cluster.release(shard));
-  assert.deepEqual(await leaders(), [1, 2, 3]);
+  await harness.crash(node);
+  await harness.runFor(5_000);
+  await harness.start(node);
+  assert.ok(!(await leaders()).includes(node));
 });
 
 test('a crashed node keeps its replicas until replaceAfterMs has passed and another node can take them', async () => {

@@ -63,7 +63,7 @@ for (const [seed, initialSplits, concurrentSplits, unreliable] of [
 ] as const) {
   test(`pipelined transactions and writes give the same results as on one shard (seed ${seed}, splits "${initialSplits}", then "${concurrentSplits}")`, async () => {
     await using unsharded = await ShardedHarness.open({ seed: seed + 100, nodes: 1, splits: '' });
-    await using sharded = await ShardedHarness.open({ seed, nodes: 3, splits: initialSplits });
+    await using sharded = await ShardedHarness.open({ seed, nodes: 3, splits: initialSplits, spreadLeaders: true });
     // An unreliable network drops and delays messages.
     sharded.unreliable = unreliable;
     const calls = Array.from({ length: unreliable ? 130 : 400 }, () => randomCall(unsharded));

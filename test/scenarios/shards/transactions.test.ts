@@ -62,7 +62,7 @@ test('a read after the response sees the transaction, even if the participant ha
 });
 
 test('all keys of a transaction get one revision, higher than their earlier revisions and lower than their later ones', async () => {
-  await using harness = await ShardedHarness.open({ seed: 5202, nodes: 3, splits: '5' });
+  await using harness = await ShardedHarness.open({ seed: 5202, nodes: 3, splits: '5', spreadLeaders: true });
   const kv = harness.textKv;
   const put = async (key: string) => (await kv.put(key, '0')).revision;
   for (const busyKey of '17') {
@@ -187,7 +187,7 @@ test('a shard without a quorum blocks only the transactions that use it', async 
 });
 
 test('conflicting transactions with different coordinators, and single-key calls on their keys, all make progress', async () => {
-  await using harness = await ShardedHarness.open({ seed: 5210, nodes: 3 });
+  await using harness = await ShardedHarness.open({ seed: 5210, nodes: 3, spreadLeaders: true });
   // By default, the harness splits at the odd digits, so each even digit is in a different shard.
   const calls = [
     ...['02', '204', '8640', '620'].map((keys) => (kv: Store) => incrementAll(kv, keys, 500)),

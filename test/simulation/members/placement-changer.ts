@@ -1,5 +1,5 @@
 // Simulates an administrator who splits and moves shards continually, even during faults, by sending requests to random
-// nodes.
+// nodes. Also varies the utilization that the nodes report, so that load moves leaders.
 
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
@@ -19,10 +19,12 @@ import { sendFrame } from './admin-requests.js';
 const SHARDS_MAX = 6;
 /** The delay before each attempt to send the split thresholds. */
 const RETRY_MS = 200;
+const UTILIZATION_CHANGE_MS = 2_000;
 
 export interface PlacementChangerDeps {
   readonly sim: SimulationContext;
   readonly prng: Prng;
+  readonly utilizationPrng: Prng;
   /** The mean time between requests. Zero disables the requests, so that the cluster keeps its single shard. */
   readonly meanIntervalMs: number;
   /** The thresholds for automatic splits. */
@@ -53,8 +55,15 @@ export class PlacementChanger {
     const { meanIntervalMs, splitLimits } = this.#deps;
     if (meanIntervalMs === 0) return;
     this.#scheduleNext();
+    this.#varyUtilization();
     // A null threshold is disabled. Sends the thresholds if at least one is enabled.
     if ((splitLimits.size ?? splitLimits.load) !== null) this.#sendSplitLimits();
+  }
+
+  #varyUtilization(): void {
+    const { sim, utilizationPrng } = this.#deps;
+    for (const node of sim.nodes) node.utilization = this.#isStopped ? 0 : utilizationPrng.pick([0.1, 0.4, 0.9, 1]);
+    if (!this.#isStopped) sim.schedule(UTILIZATION_CHANGE_MS, () => this.#varyUtilization());
   }
 
   /** Sends the thresholds for automatic splits, and retries until a node confirms them. */

@@ -23,6 +23,8 @@ export interface ShardedHarnessOptions {
   readonly nodes: number;
   /** The split keys, one per character. Default: the odd digits. */
   readonly splits?: string;
+  /** Gives the shards different preferred leaders. By default, shards with the same nodes have the same leader. */
+  readonly spreadLeaders?: boolean;
   readonly options?: Partial<KvNodeOptions>;
   readonly labelsOf?: SimulationOptions['labelsOf'];
   readonly serverLimits?: Partial<ServerLimits>;
@@ -65,7 +67,18 @@ export class ShardedHarness implements AsyncDisposable {
     for (const key of splits) await harness.runUntilDone(harness.cluster.split(key, { force: true }));
     // Without splits, all keys are in the first Raft group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
+    if (options.spreadLeaders) await harness.#spreadLeaders();
     return harness;
+  }
+
+  async #spreadLeaders(): Promise<void> {
+    const chosen: number[] = [];
+    const countOn = (node: number): number => chosen.filter((id) => id === node).length;
+    for (const { id, nodes } of (await this.fetchShards()).shards) {
+      const leader = nodes.reduce((a, b) => (countOn(b) < countOn(a) ? b : a));
+      chosen.push(leader);
+      await this.runUntilDone(this.cluster.lead(leader, { shard: id }));
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

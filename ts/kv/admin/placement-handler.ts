@@ -7,7 +7,7 @@ import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
-import type { ControlMessage } from '../../proto/control-messages.js';
+import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { StateMachine } from '../../storage/index.js';
@@ -48,6 +48,7 @@ interface PlacementHandlerDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly limits: NodeLimits;
+  readonly loadReportIntervalMs: number;
   readonly client: InternalClient;
   readonly dispatcher: LeaderDispatcher;
 }
@@ -82,6 +83,7 @@ export class PlacementHandler {
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
       sendCommand,
+      loadReportIntervalMs: deps.loadReportIntervalMs,
       scheduleTick: () => turns.requestTurn(),
       logger,
     });
@@ -107,6 +109,10 @@ export class PlacementHandler {
         pending.fail(outcome);
       else pending.reject(outcome);
     });
+  }
+
+  onLoadReport(node: number, report: LoadReport): void {
+    this.#controller.onLoadReport(node, report, this.#deps.clock.now());
   }
 
   #timeoutReason(request: PlacementRequest): string {

@@ -224,6 +224,7 @@ export class PeerEvents implements NetworkHandler {
         this.#onQuiesceMessage(from, message);
       else if (message.type === 'split' || message.type === 'place' || message.type === 'transferLeadership')
         this.#onPlacementCommand(from, message);
+      else if (message.type === 'load') this.#options.service.onLoadReport(from, message);
       else lifecycle.onControlMessage(from, message);
       // `replicaLost` (a replica has lost its data) was passed to `lifecycle` above. It is also a placement command,
       // which makes the shard's leader remove that replica.

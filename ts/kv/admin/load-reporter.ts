@@ -1,0 +1,42 @@
+import type { CpuMonitor } from '../../base/cpu-monitor.js';
+import { LOAD_REPORT_LEADERS_MAX, type LoadReport } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
+import type { Shard } from '../shard.js';
+
+/** Reports this node's utilization and busiest leaders to the placement controller (ts/placement/leader-load.ts). */
+export class LoadReporter {
+  readonly #cpu: CpuMonitor | undefined;
+  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #send: (report: LoadReport) => void;
+  /** Each shard's operation count at the last sample. */
+  readonly #operations = new WeakMap<Shard, number>();
+  #sampledAt = Number.NEGATIVE_INFINITY;
+
+  constructor(cpu: CpuMonitor | undefined, shards: ReadonlyMap<number, Shard>, send: (report: LoadReport) => void) {
+    this.#cpu = cpu;
+    this.#shards = shards;
+    this.#send = send;
+  }
+
+  tick(now: number): void {
+    const elapsedMs = now - this.#sampledAt;
+    // A node that has only the meta group can neither give nor take a leader.
+    if (this.#cpu === undefined || this.#shards.size < 2 || elapsedMs < this.#cpu.intervalMs) return;
+    this.#sampledAt = now;
+    const leaders = this.#sampleLeaders(elapsedMs);
+    const utilization = this.#cpu.sample();
+    if (utilization !== undefined)
+      this.#send({ type: 'load', group: META_GROUP, utilizationPercent: Math.round(100 * utilization), leaders });
+  }
+
+  #sampleLeaders(elapsedMs: number): LoadReport['leaders'] {
+    const leaders = [];
+    for (const [group, shard] of this.#shards) {
+      const { operations } = shard.meter;
+      const opsPerSecond = Math.floor((1_000 * (operations - (this.#operations.get(shard) ?? 0))) / elapsedMs);
+      this.#operations.set(shard, operations);
+      if (opsPerSecond > 0 && shard.replica.role === 'leader') leaders.push({ group, opsPerSecond });
+    }
+    return leaders.sort((a, b) => b.opsPerSecond - a.opsPerSecond).slice(0, LOAD_REPORT_LEADERS_MAX);
+  }
+}

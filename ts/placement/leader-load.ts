@@ -1,0 +1,168 @@
+import type { LoadReport, ShardDescriptor } from '../proto/control-messages.js';
+import { CandidateNodes } from './candidate-nodes.js';
+import type { LoadAssignment, PlacementOverrides } from './overrides.js';
+import type { PlanNode } from './plan-input.js';
+
+/** A node is *saturated* from this utilization on. */
+const SATURATED_PERCENT = 85;
+/** A node has *headroom* up to this utilization. The gap pays for the smaller batches of spread leaders. */
+const HEADROOM_PERCENT = 60;
+/** Durations in report intervals, which normally last two seconds. */
+const SPREAD_AFTER_REPORTS = 5;
+const GATHER_AFTER_REPORTS = 150;
+const STALE_AFTER_REPORTS = 4;
+/** An assigned shard may move again, or is calm, when its rate has changed by these factors since the assignment. */
+const REASSIGN_RATE_FACTOR = 1.5;
+const CALM_RATE_FACTOR = 0.5;
+/** Bounds the size of a write to the system keys. */
+const CHANGES_PER_UPDATE_MAX = 256;
+
+type Shard = Pick<ShardDescriptor, 'group' | 'nodes' | 'leader' | 'verdict'>;
+
+interface NodeLoad {
+  readonly reportedAt: number;
+  /** The latest utilizations in percent, newest first. */
+  readonly percents: readonly number[];
+  /** The operations per second of the node's busy leaders, by group. */
+  readonly rates: ReadonlyMap<number, number>;
+}
+
+/**
+ * Assigns the busy leaders of a saturated node to nodes with headroom, and removes the assignments after a long calm.
+ * The planner carries them out, and keeps all other leaders together (leader-bundles.ts).
+ *
+ * SAFETY: leadership does not oscillate.
+ * Claim:   while the request rates are steady and no node fails, load moves each leader at most once.
+ * Why:     an assignment records the shard's rate, and is replaced or removed only at a much higher or lower rate. Low
+ *          utilization alone removes none, because it may be the effect of the assignment. Assignments are stored in
+ *          system keys. Only the observations are in memory, so a change of controller can only delay a move.
+ * Tested:  test/placement/leader-load.test.ts, test/scenarios/shards/leader-placement.test.ts
+ */
+export class LeaderLoadBalancer {
+  readonly #overrides: PlacementOverrides;
+  readonly #reportIntervalMs: number;
+  readonly #loads = new Map<number, NodeLoad>();
+  /** The time since which each assigned shard has been calm, by group. */
+  readonly #calmSince = new Map<number, number>();
+  #hasNewReports = false;
+
+  constructor(overrides: PlacementOverrides, reportIntervalMs: number) {
+    this.#overrides = overrides;
+    this.#reportIntervalMs = reportIntervalMs;
+  }
+
+  onReport(node: number, { utilizationPercent, leaders }: LoadReport, now: number): void {
+    this.#dropStaleLoads(now);
+    const percents = [utilizationPercent, ...(this.#loads.get(node)?.percents ?? [])].slice(0, SPREAD_AFTER_REPORTS);
+    const rates = new Map(leaders.map(({ group, opsPerSecond }) => [group, opsPerSecond]));
+    this.#loads.set(node, { reportedAt: now, percents, rates });
+    this.#hasNewReports = true;
+  }
+
+  /** Forgets all observations. Called when this node becomes the controller. */
+  reset(): void {
+    this.#loads.clear();
+    this.#calmSince.clear();
+  }
+
+  /** Stores the changes that the reports call for. Returns the numbers of leaders to be spread and gathered. */
+  async update(
+    nodes: () => readonly PlanNode[],
+    shards: readonly Shard[],
+    now: number,
+  ): Promise<{ spread: number; gathered: number }> {
+    if (!this.#hasNewReports) return { spread: 0, gathered: 0 };
+    this.#hasNewReports = false;
+    this.#dropStaleLoads(now);
+    const calm = this.#takeCalmShards(shards, now);
+    let assignments = new Map<number, LoadAssignment>();
+    for (const node of this.#loads.keys()) {
+      if (assignments.size === 0 && this.#hasStayed(node, (percent) => percent >= SATURATED_PERCENT))
+        assignments = this.#relieve(node, new CandidateNodes(nodes()), shards);
+    }
+    await this.#overrides.leadersByLoad.removeWhere((group) => calm.has(group));
+    await this.#overrides.leadersByLoad.setAll(assignments);
+    return { spread: assignments.size, gathered: calm.size };
+  }
+
+  /** Assigns the busiest leaders of `source` to other nodes, while that lowers the higher of the two utilizations. */
+  #relieve(source: number, nodes: CandidateNodes, shards: readonly Shard[]): Map<number, LoadAssignment> {
+    const led = shards.filter(({ leader }) => leader === source).sort((a, b) => this.#rateOf(b) - this.#rateOf(a));
+    const totalRate = led.reduce((sum, shard) => sum + this.#rateOf(shard), 0);
+    const estimates = new Map<number, number>();
+    const estimate = (node: number): number => estimates.get(node) ?? this.#percentOf(node);
+    const assignments = new Map<number, LoadAssignment>();
+    for (const shard of led.filter((candidate) => this.#isMovable(candidate)).slice(0, CHANGES_PER_UPDATE_MAX)) {
+      const [node] = this.#destinations(shard, nodes).sort((a, b) => estimate(a) - estimate(b));
+      if (node === undefined) continue;
+      const opsPerSecond = this.#rateOf(shard);
+      // The destination already does a follower's work, so only the shard's share of the difference moves.
+      const cost = ((this.#percentOf(source) - this.#percentOf(node)) * opsPerSecond) / totalRate;
+      if (estimate(node) + cost >= Math.min(estimate(source), SATURATED_PERCENT)) continue;
+      estimates.set(node, estimate(node) + cost).set(source, estimate(source) - cost);
+      assignments.set(shard.group, { node, opsPerSecond });
+    }
+    // The next decision about these nodes must rest on reports that show the effect of this one.
+    for (const node of estimates.keys()) this.#loads.delete(node);
+    return assignments;
+  }
+
+  #isMovable(shard: Shard): boolean {
+    if (this.#overrides.preferredLeaders.get(shard.group) !== undefined) return false;
+    const assignment = this.#overrides.leadersByLoad.get(shard.group);
+    const assignedRate = assignment?.node === shard.leader ? assignment.opsPerSecond : 0;
+    return this.#rateOf(shard) > REASSIGN_RATE_FACTOR * assignedRate;
+  }
+
+  /** Returns the nodes that can lead the shard and have headroom. */
+  #destinations(shard: Shard, nodes: CandidateNodes): number[] {
+    return nodes
+      .find(shard.nodes)
+      .filter(({ id, canLead }) => canLead && !nodes.isSlowLeader(id, shard.nodes))
+      .map(({ id }) => id)
+      .filter((id) => this.#hasHeadroom(id) && !shard.verdict?.diverged.includes(id));
+  }
+
+  /** Returns the assigned shards that have been calm for long enough, and stops tracking them. */
+  #takeCalmShards(shards: readonly Shard[], now: number): ReadonlySet<number> {
+    const due = new Set<number>();
+    for (const shard of shards) {
+      const since = this.#calmSince.get(shard.group) ?? now;
+      this.#calmSince.delete(shard.group);
+      if (!this.#isCalm(shard)) continue;
+      const isDue = now - since >= GATHER_AFTER_REPORTS * this.#reportIntervalMs;
+      if (isDue && due.size < CHANGES_PER_UPDATE_MAX) due.add(shard.group);
+      else this.#calmSince.set(shard.group, since);
+    }
+    return due;
+  }
+
+  #isCalm(shard: Shard): boolean {
+    const assignment = this.#overrides.leadersByLoad.get(shard.group);
+    if (assignment === undefined) return false;
+    if (this.#rateOf(shard) >= CALM_RATE_FACTOR * assignment.opsPerSecond) return false;
+    return shard.nodes.every((node) => this.#hasHeadroom(node));
+  }
+
+  #hasHeadroom(node: number): boolean {
+    return this.#hasStayed(node, (percent) => percent <= HEADROOM_PERCENT);
+  }
+
+  #hasStayed(node: number, condition: (percent: number) => boolean): boolean {
+    const percents = this.#loads.get(node)?.percents;
+    return percents?.length === SPREAD_AFTER_REPORTS && percents.every(condition);
+  }
+
+  #percentOf(node: number): number {
+    return this.#loads.get(node)?.percents[0] ?? 100;
+  }
+
+  #rateOf({ group, leader }: Shard): number {
+    return this.#loads.get(leader)?.rates.get(group) ?? 0;
+  }
+
+  #dropStaleLoads(now: number): void {
+    for (const [node, { reportedAt }] of this.#loads)
+      if (now - reportedAt > STALE_AFTER_REPORTS * this.#reportIntervalMs) this.#loads.delete(node);
+  }
+}
