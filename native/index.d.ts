@@ -381,7 +381,7 @@ export declare class Engine {
    * Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
    * arrives through `takeResponses` with `tag`. The response is empty if there are none.
    */
-  findExpired(group: number, tag: number): void
+  findExpired(group: number, tag: number, keysWanted: number): void
   /**
    * Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
    * The time is in log time, the replicated clock that log entries carry.

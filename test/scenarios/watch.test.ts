@@ -226,6 +226,21 @@ test('a watch keeps delivering changes while the disk of any one node is stalled
   }
 });
 
+test('a backlog of expired keys is deleted in growing batches, with one command per key', async (t) => {
+  await using harness = await ShardedHarness.open({ seed: 12, nodes: 1, splits: '' });
+  const kv = harness.textKv;
+  const keys = Array.from({ length: 4_000 }, (_, i) => `k${i}`);
+  await harness.runUntilDone(Promise.all(keys.map((key) => kv.put(key, '', { ttlMs: 1_000 }))));
+  const events = collectEvents(kv.watch({ prefix: 'k' }));
+  const { stateMachine } = harness.sim.node(1).storage ?? assert.fail();
+  const searches = t.mock.method(stateMachine, 'findExpired').mock;
+  await harness.runFor(3_000);
+  assert.deepEqual(events.toSorted(), keys.map((key) => `${key} gone`).sort());
+  assert.ok(searches.callCount() < 20, `${searches.callCount()} searches`);
+  const { revision } = await harness.runUntilDone(kv.put('last', ''));
+  assert.ok(revision < 2 * keys.length + 50, `${revision} commands`);
+});
+
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
   await using harness = await ShardedHarness.open({ seed: 11, nodes: 1, splits: '' });
   await harness.runUntilDone(harness.textKv.put('k', '', { ttlMs: 100 }));

@@ -31,6 +31,9 @@ const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
 const NEIGHBOR_SUFFIX = '!';
 const LOCK_KEY = 'n~lock';
 const TTL_MS_MAX = 600;
+/** Enough keys to fill a batch of deletions. They are written together, once in a run. */
+const BURST_KEYS = Array.from({ length: 150 }, (_, i) => `n~burst${i}`);
+const WRITES_BEFORE_BURST = 20;
 /** The largest clock drift, as a fraction, at which locks are still expected to be exclusive. */
 const DRIFT_MAX = 0.05;
 
@@ -180,6 +183,8 @@ export class CoordinationWorkload {
       returnedAt: now(),
       jumpsBeforeReturn: this.clockJumps,
     });
+    if (this.#timedWrites.length === WRITES_BEFORE_BURST)
+      await Promise.all(BURST_KEYS.map((burstKey) => store.put(burstKey, '', { ttlMs })));
     const entry = await store.getEntry(key);
     if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
   }

@@ -63,8 +63,8 @@ export class ObservedStateMachine implements StateMachine {
     this.#observer.onWorkQueued();
   }
 
-  findExpired(group: number, tag: number): void {
-    this.#inner.findExpired(group, tag);
+  findExpired(group: number, tag: number, keysWanted: number): void {
+    this.#inner.findExpired(group, tag, keysWanted);
     this.#observer.onWorkQueued();
   }
 

@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { RequestTags } from '../multiraft/request-tags.js';
-import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
+import { COMMAND, decodeBatchSummary, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
 import type { StateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
@@ -12,12 +12,18 @@ import type { InternalClient } from './internal-client.js';
  * all replicas restart, and how long the log keeps a Unix time from clocks that have since been corrected.
  */
 const TIME_WRITE_INTERVAL_MS = 10_000;
-/** The delay between two expiry passes. Also the longest pause between two batches of deletions within a pass. */
+/** The delay between two expiry passes. */
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
 /** The longest time that reads wait for log time to be written. */
 const READ_DELAY_MS_MAX = 100;
+/**
+ * The number of keys per batch of deletions doubles between these limits while batches are full. Other writes wait
+ * while a batch is executed, so the upper limit is low.
+ */
+const BATCH_KEYS_MIN = 128;
+const BATCH_KEYS_MAX = 512;
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -39,8 +45,8 @@ interface KeyExpiryDeps {
  * writes. The state machine adds downtime to this clock, and reports the next expiry with that amount subtracted.
  *
  * An expiry pass starts when a key is due. It first writes log time, which makes all due keys invisible at once. It
- * then finds those keys on a read thread and deletes them, a few hundred per entry and one entry at a time. After each
- * entry it pauses briefly, so that other work can run.
+ * then finds those keys on a read thread and deletes them, one entry at a time. After a full batch, the next search
+ * continues with other keys. After any other, it may start over, so it waits until the deletions are applied.
  */
 export class KeyExpiry {
   readonly #deps: KeyExpiryDeps;
@@ -59,11 +65,10 @@ export class KeyExpiry {
    * not waiting.
    */
   #resumePassAtIndex = NEVER;
-  /** No pass starts before this time. This field and the next two use the node's clock, not log time. */
+  /** No pass starts before this time. This field and the next use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
-  /** When the last write of a pass was submitted. */
-  #proposedAt = 0;
+  #batchKeys = BATCH_KEYS_MIN;
 
   constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
     this.#deps = deps;
@@ -79,7 +84,7 @@ export class KeyExpiry {
     // being applied. The next expiry time is read again on every call until `applied` reaches `target`, because it can
     // change at any moment until then.
     const { appliedIndex: applied, applyTarget: target } = this.#replica;
-    if (applied >= this.#resumePassAtIndex) this.#scheduleNextBatch();
+    if (applied >= this.#resumePassAtIndex) this.#deleteNextBatch();
     if (
       !isEstablishedLeader ||
       this.#passCutoff !== null ||
@@ -149,17 +154,17 @@ export class KeyExpiry {
 
   #startPass(time: number): void {
     this.#passCutoff = time;
+    this.#batchKeys = BATCH_KEYS_MIN;
     if (this.#nextExpiryAt <= time) this.#delayReadsUntil = this.#deps.clock.now() + READ_DELAY_MS_MAX;
     this.#writeLogTime();
   }
 
   #writeLogTime(): void {
-    this.#write(logTimeFrame(this.#replica.groupId));
+    this.#writeAndApply(logTimeFrame(this.#replica.groupId));
   }
 
-  #write(frame: Uint8Array): void {
+  #writeAndApply(frame: Uint8Array): void {
     const replica = this.#replica;
-    this.#proposedAt = this.#deps.clock.now();
     this.#deps.client.send(frame, FRAME.writeReply, (response) => {
       if (replica.isStopped) return;
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
@@ -171,14 +176,21 @@ export class KeyExpiry {
     });
   }
 
-  #scheduleNextBatch(): void {
-    const { clock } = this.#deps;
-    this.#resumePassAtIndex = NEVER;
-    // Pause for as long as the last write took, so that expiry leaves time for other work.
-    this.#timer = clock.after(Math.min(clock.now() - this.#proposedAt, PASS_DELAY_MS), () => this.#deleteNextBatch());
+  #writeDeletions(batch: Uint8Array): void {
+    const frame = encodeFrame(FRAME.write, this.#replica.groupId, /* requestId */ 0, /* deadlineMs */ 0, batch);
+    if (decodeBatchSummary(batch).headerCount < this.#batchKeys) {
+      this.#writeAndApply(frame);
+      return;
+    }
+    this.#batchKeys = Math.min(2 * this.#batchKeys, BATCH_KEYS_MAX);
+    this.#deps.client.send(frame, FRAME.writeReply, (response) => {
+      if (EraftError.is(response)) this.#endPass(RETRY_DELAY_MS);
+      else this.#deleteNextBatch();
+    });
   }
 
   #deleteNextBatch(): void {
+    this.#resumePassAtIndex = NEVER;
     if (this.#isPassDone()) {
       this.#endPass(PASS_DELAY_MS);
       return;
@@ -191,12 +203,9 @@ export class KeyExpiry {
       if (status !== 0) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);
       else if (end === start) this.#writeLogTime();
-      else
-        this.#write(
-          encodeFrame(FRAME.write, groupId, /* requestId */ 0, /* deadlineMs */ 0, bytes.subarray(start, end)),
-        );
+      else this.#writeDeletions(bytes.subarray(start, end));
     });
-    stateMachine.findExpired(groupId, tag);
+    stateMachine.findExpired(groupId, tag, this.#batchKeys);
   }
 
   /** Returns whether no key is left that was due when the pass started, or this replica no longer leads. */

@@ -100,8 +100,12 @@ export interface StateMachine {
    * there are no keys from `startKey` on.
    */
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void;
-  /** Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. */
-  findExpired(group: number, tag: number): void;
+  /**
+   * Searches for expired keys. The response under `tag` is a CommandBatch that deletes some of them, or is empty. After
+   * a batch of at least `keysWanted` commands, the next search continues with other keys. After a smaller one it may
+   * start over, and repeat the keys whose deletion is not applied.
+   */
+  findExpired(group: number, tag: number, keysWanted: number): void;
   /**
    * Returns a lower bound on the time at which the next key expires in the executed state, or Infinity if no key has a
    * TTL. The value is in log time: the leader's clock as stored in log entries.

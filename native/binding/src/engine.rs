@@ -1025,8 +1025,8 @@ impl Engine {
     /// Starts an asynchronous search for expired keys. A CommandBatch that deletes some of them
     /// arrives through `takeResponses` with `tag`. The response is empty if there are none.
     #[napi(catch_unwind)]
-    pub fn find_expired(&self, group: u32, tag: u32) -> Result<()> {
-        let request = ReadRequest::Expired { group };
+    pub fn find_expired(&self, group: u32, tag: u32, keys_wanted: u32) -> Result<()> {
+        let request = ReadRequest::Expired { group, keys_wanted };
         Ok(self.handle.submit_read(request, tag)?)
     }
 

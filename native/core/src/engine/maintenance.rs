@@ -246,6 +246,9 @@ impl Maintainer {
         let mut last_log_write = LastLogWrite::default();
         while !self.health.stopped() {
             self.scheduler.wait_for_request(&self.health);
+            if self.store.flusher.poll_deletions(self.clock.ms()) {
+                self.scheduler.request_flush();
+            }
             let requests = self.scheduler.take_requests();
             if !self.health.stopped() {
                 if requests.write_incarnations || self.incarnations_retry.is_due(&self.clock) {

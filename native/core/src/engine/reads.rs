@@ -28,7 +28,7 @@ pub enum ReadRequest {
     /// An encoded `ChangeRequest`: one page of the group's recent key changes, for a watch.
     Changes { group: u32, request: Vec<u8> },
     /// A search for expired keys. Responds with a `CommandBatch` that would delete some of them.
-    Expired { group: u32 },
+    Expired { group: u32, keys_wanted: u32 },
     /// Scans from `start_key` until about `bytes` of keys and values have been read. Responds with
     /// their exact size and the last key scanned.
     MeasureSize {
@@ -208,7 +208,9 @@ impl ReadPool {
             ReadRequest::Changes { group, request } => {
                 store.scanner.changes(group, &request, out)?
             }
-            ReadRequest::Expired { group } => store.find_expired_keys(group, out)?,
+            ReadRequest::Expired { group, keys_wanted } => {
+                store.find_expired_keys(group, keys_wanted as usize, out)?
+            }
             ReadRequest::MeasureSize {
                 group,
                 start_key,

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use super::apply::apply_state::{ApplyState, ApplyStates, ClosedBatch};
 use super::apply::cost::CallLimits;
 use super::apply::executor::Executor;
-use super::apply::overlay::Overlay;
+use super::apply::overlay::{Overlay, Value};
 use super::apply::staged_data::StoredRows;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
@@ -377,6 +377,14 @@ impl Store {
             visible_from,
             "RocksDB was written to without holding the writer lock"
         );
+        for timers in closed.iter().map(|closed| closed.timers.writes()) {
+            let deleted = timers
+                .iter()
+                .filter(|timer| matches!(timer.value, Value::Absent))
+                .count();
+            self.flusher
+                .count_timers((timers.len() - deleted) as u32, deleted as u32);
+        }
         if batch.deletions() > 0 {
             let mut sample = self.deletion_sample.lock();
             batch.deleted_keys().for_each(|key| sample.add(key));
@@ -468,10 +476,18 @@ impl Store {
     /// Appends to `out` a `CommandBatch` of expire commands for keys that are due at the time
     /// of the last applied entry. Appends nothing if there are none. If `earliest_expiry` is still
     /// in the past afterwards, more keys may be due. Reads from disk.
-    pub fn find_expired_keys(&self, group: u32, out: &mut Vec<u8>) -> Result<(), StoreError> {
+    ///
+    /// After a batch of at least `keys_wanted` commands, the next call continues with other keys.
+    /// After a smaller one it may start over, and repeat the keys whose deletion is not written.
+    pub fn find_expired_keys(
+        &self,
+        group: u32,
+        keys_wanted: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
         let state = self.apply_states.find(group);
         let state = state.ok_or(StoreError::WrongShard)?;
-        expiry_search::find_expired_keys(&self.published, &state, group, out)
+        expiry_search::find_expired_keys(&self.published, &state, group, keys_wanted, out)
     }
 
     /// Returns the group's prepared and imported locks, as of the last write to RocksDB. Does no

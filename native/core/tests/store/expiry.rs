@@ -8,6 +8,8 @@
 //! A `Batch` holds the commands of one request. A key's *revision* is the number of the command
 //! that last wrote it. An *entry* is a key with its value and revision, but without its TTL.
 
+use eraft_core::command::parse_batch;
+
 use crate::support::batches::{Batch, CommandResult, GROUP};
 use crate::support::shards::{ShardedStore, StoreHelpers};
 use crate::support::stores::MemoryRead;
@@ -176,9 +178,9 @@ fn a_scheduled_expiry_moves_to_the_child_of_a_split() {
     assert!(has_scheduled_expiry(&shards, CHILD));
 }
 
-/// One search for expired keys yields about `128 + 2 * rate` expire commands, where `rate` is the
-/// number of TTLs set between two searches. To ignore a single burst, the store takes the lower
-/// rate of the last two intervals.
+/// One search for expired keys yields about `keys_wanted + 2 * rate` expire commands, where `rate`
+/// is the number of TTLs set between two searches. To ignore a single burst, the store takes the
+/// lower rate of the last two intervals.
 #[test]
 fn batches_of_expire_commands_grow_only_under_sustained_load() {
     let mut shards = ShardedStore::new();
@@ -194,7 +196,7 @@ fn batches_of_expire_commands_grow_only_under_sustained_load() {
         let mut encoded_batch = Vec::new();
         shards
             .store()
-            .find_expired_keys(GROUP, &mut encoded_batch)
+            .find_expired_keys(GROUP, /* keys_wanted */ 128, &mut encoded_batch)
             .unwrap();
         encoded_batch.len()
     };
@@ -203,4 +205,59 @@ fn batches_of_expire_commands_grow_only_under_sustained_load() {
     let bytes_without_new_ttls = set_ttls_and_search(0..0); // rate = min(1000, 0)
     assert!(bytes_after_second_burst > 10 * bytes_after_first_burst);
     assert_eq!(bytes_without_new_ttls, bytes_after_first_burst);
+}
+
+fn put_expired_keys(shards: &mut ShardedStore, keys: std::ops::Range<u32>) {
+    let puts = Batch::each(keys, |batch, n| {
+        batch.put_with_ttl(&n.to_be_bytes(), b"", /* ttl_ms */ 1)
+    });
+    shards.apply(GROUP, puts);
+    shards.advance_time(GROUP, 1);
+}
+
+/// Returns the keys that the searches of one sweep find, without deleting them.
+fn sweep(shards: &ShardedStore) -> Vec<Vec<u8>> {
+    const KEYS_WANTED: usize = 256;
+    let mut keys = Vec::new();
+    loop {
+        let mut encoded = Vec::new();
+        shards
+            .store()
+            .find_expired_keys(GROUP, KEYS_WANTED, &mut encoded)
+            .unwrap();
+        let batch = parse_batch(&encoded).unwrap();
+        keys.extend(batch.commands().map(|command| command.key.to_vec()));
+        if (batch.count as usize) < KEYS_WANTED {
+            return keys;
+        }
+    }
+}
+
+#[test]
+fn the_next_sweep_finds_keys_whose_deletion_was_lost() {
+    let mut shards = ShardedStore::new();
+    put_expired_keys(&mut shards, 0..1_000);
+    let each_key_once: Vec<_> = (0..1_000).map(u32::to_be_bytes).collect();
+    assert_eq!(sweep(&shards), each_key_once);
+    assert_eq!(sweep(&shards), each_key_once);
+}
+
+#[test]
+fn a_mass_expiry_asks_for_a_flush_only_when_it_has_ended() {
+    let mut shards = ShardedStore::new();
+    put_expired_keys(&mut shards, 0..10_000);
+    put_expired_keys(&mut shards, 10_000..20_000);
+    shards.delete_expired_keys(GROUP);
+    assert!(!shards.store().flusher.poll_deletions(/* now_ms */ 0));
+    assert!(shards.store().flusher.poll_deletions(/* now_ms */ 1_000));
+}
+
+#[test]
+fn expired_keys_that_writers_replace_do_not_postpone_a_flush() {
+    let mut shards = ShardedStore::new();
+    for _ in 0..5 {
+        put_expired_keys(&mut shards, 0..5_000);
+        shards.delete_expired_keys(GROUP);
+    }
+    assert!(shards.store().flusher.has_many_deletions());
 }

@@ -66,7 +66,7 @@ impl ShardedStore {
         {
             let mut encoded_batch = Vec::new();
             self.store()
-                .find_expired_keys(group, &mut encoded_batch)
+                .find_expired_keys(group, /* keys_wanted */ 128, &mut encoded_batch)
                 .unwrap();
             // `earliest_expiry` is only a lower bound, so there may be no expired key. In that case
             // `find_expired_keys` has raised the bound, so the loop still makes progress.

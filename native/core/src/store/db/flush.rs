@@ -6,8 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 use super::database::Database;
 use super::keys::{METADATA_PREFIX, state_key};
+use super::mass_expiry::MassExpiry;
 use super::write_batch::WriteBatchBuilder;
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
@@ -21,6 +24,7 @@ pub struct Flusher {
     database: Arc<Database>,
     published: Arc<PublishedGroups>,
     deletions_since_flush: AtomicU32,
+    mass_expiry: Mutex<MassExpiry>,
     bytes_since_flush: AtomicU64,
     /// RocksDB's super version number as of the last `reload_flushed_indexes_if_stale`. Each flush
     /// changes the number, so it shows whether there has been a flush since then.
@@ -36,6 +40,7 @@ impl Flusher {
             database,
             published,
             deletions_since_flush: AtomicU32::new(0),
+            mass_expiry: Mutex::default(),
             bytes_since_flush: AtomicU64::new(0),
             checked_super_version: AtomicU64::new(0),
         }
@@ -83,7 +88,20 @@ impl Flusher {
     /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
     /// memtables, and compactions drop tombstones only from table files.
     pub fn has_many_deletions(&self) -> bool {
-        self.deletions_since_flush.load(Ordering::Relaxed) >= DELETIONS_MAX
+        let deletions = self.deletions_since_flush.load(Ordering::Relaxed);
+        deletions.saturating_sub(self.mass_expiry.lock().tombstones()) >= DELETIONS_MAX
+    }
+
+    /// Counts the timer rows that a write has set and deleted, to detect a mass expiry.
+    pub(in crate::store) fn count_timers(&self, set: u32, deleted: u32) {
+        self.mass_expiry.lock().count_timers(set, deleted);
+    }
+
+    /// Like `has_many_deletions`, but first notices the end of a mass expiry, which no write
+    /// announces. Call this about once per second.
+    pub fn poll_deletions(&self, now_ms: u64) -> bool {
+        self.mass_expiry.lock().end_if_slow(now_ms);
+        self.has_many_deletions()
     }
 
     pub(in crate::store) fn flush(&self) -> Result<(), StoreError> {

@@ -8,6 +8,7 @@ pub(super) mod flush;
 pub(super) mod inspect;
 pub(super) mod keys;
 pub(super) mod keyspace;
+mod mass_expiry;
 pub(super) mod memory_disk;
 pub(super) mod options;
 pub(super) mod orphans;

@@ -6,6 +6,14 @@
 //! each span. A search for expired keys (`expiry_search.rs`) *checks out* a span that is due, scans
 //! it, and *checks it in* again with the exact due times that it found.
 //!
+//! A *sweep* is a series of searches that visits the due spans once, in key order. Its searches
+//! find different keys, so none has to wait until the previous deletions are written.
+//!
+//! SAFETY: a sweep loses no timer.
+//! Claim:   a key whose deletion was found but never committed is found again.
+//! Why:     a sweep only orders the spans. A span stays due until a scan finds no due timer in it.
+//! Tested:  tests/store/expiry.rs, the_next_sweep_finds_keys_whose_deletion_was_lost.
+//!
 //! New timers reach RocksDB in batches. They collect in memory in the *open apply batch*. That
 //! batch is then *closed* and written, while later timers collect in a new one.
 //!
@@ -21,6 +29,8 @@ use crate::store::db::keys::NEVER;
 
 /// A due time that is always in the past.
 const DUE_IMMEDIATELY: u64 = 0;
+/// The most spans with which a sweep starts. They are sorted while the index is locked.
+const SWEEP_SPANS_MAX: usize = 1024;
 
 pub(in crate::store) type Key = Arc<[u8]>;
 
@@ -44,6 +54,8 @@ pub(in crate::store) struct ExpiryIndex {
     /// Maps each span's first key to its due time. A span ends where the next one begins.
     spans: BTreeMap<Key, u64>,
     by_due_time: BTreeSet<(u64, Key)>,
+    /// The first keys of the spans that the current sweep has yet to visit.
+    sweep: Option<BTreeSet<Key>>,
     /// The earliest due time among the timers in the open apply batch.
     open_batch_due: u64,
     /// The earliest due time among the timers in the closed apply batch, which is being written.
@@ -61,6 +73,7 @@ impl ExpiryIndex {
         let mut index = ExpiryIndex {
             spans: BTreeMap::new(),
             by_due_time: BTreeSet::new(),
+            sweep: None,
             open_batch_due: NEVER,
             closed_batch_due: NEVER,
             checked_out_due: NEVER,
@@ -84,9 +97,10 @@ impl ExpiryIndex {
 
     /// Accounts for timers that were just set in the open apply batch.
     pub fn on_executed(&mut self, timers: &[Write]) {
-        self.open_batch_due = timers
-            .iter()
-            .fold(self.open_batch_due, |due, timer| due.min(due_time(timer)));
+        for due in timers.iter().map(due_time) {
+            self.open_batch_due = self.open_batch_due.min(due);
+            self.new_timer_count += usize::from(due != NEVER);
+        }
     }
 
     pub fn on_apply_batch_closed(&mut self) {
@@ -97,8 +111,9 @@ impl ExpiryIndex {
     /// `earliest_due()`.
     pub fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
         for timer in timers.writes() {
-            self.lower_due_time(timers.key(timer), due_time(timer));
-            self.new_timer_count += usize::from(due_time(timer) != NEVER);
+            if due_time(timer) != NEVER {
+                self.lower_due_time(timers.key(timer), due_time(timer));
+            }
         }
         self.closed_batch_due = NEVER;
         self.earliest_due()
@@ -121,14 +136,31 @@ impl ExpiryIndex {
         last.min(previous)
     }
 
-    /// Checks out a span that may contain a timer due by `time`. The span's due time in the index
-    /// is reset, so that until `check_in` it reflects only timers written during the scan.
-    pub fn check_out(&mut self, time: u64) -> Option<TimerSpan> {
-        let (due, first) = self
-            .by_due_time
-            .first()
-            .filter(|(due, _)| *due <= time)?
-            .clone();
+    /// Starts a sweep of the spans that are due by `time`, unless one is in progress.
+    pub fn start_sweep(&mut self, time: u64) {
+        self.sweep.get_or_insert_with(|| {
+            let due_spans = self.by_due_time.iter().take_while(|(due, _)| *due <= time);
+            due_spans
+                .take(SWEEP_SPANS_MAX)
+                .map(|(_, first)| first.clone())
+                .collect()
+        });
+    }
+
+    /// Adds the span that starts at `first` to the sweep.
+    pub fn extend_sweep(&mut self, first: Key) {
+        self.sweep.get_or_insert_default().insert(first);
+    }
+
+    pub fn end_sweep_if_complete(&mut self) {
+        self.sweep.take_if(|spans| spans.is_empty());
+    }
+
+    /// Checks out the next span of the sweep. The span's due time in the index is reset, so that
+    /// until `check_in` it reflects only timers written during the scan.
+    pub fn check_out(&mut self) -> Option<TimerSpan> {
+        let first = self.sweep.as_mut()?.pop_first()?;
+        let due = *self.spans.get(&first)?;
         self.set_span(first.clone(), NEVER);
         self.checked_out_due = self.checked_out_due.min(due);
         let mut later_spans = self

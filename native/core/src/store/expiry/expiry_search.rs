@@ -21,28 +21,27 @@ const TIMERS_PER_SPAN: usize = 64;
 const TIMERS_SCANNED_MAX: usize = 32 * 1024;
 const KEYS_MAX: usize = 8 * 1024;
 const BYTES_MAX: usize = 256 * 1024;
-/// The number of keys that one search may find when no new timers are being set. It is small
-/// because deleting the keys delays other commands. To keep up with writers, each search raises its
-/// limit by twice the `arrival_rate` of new timers, up to `KEYS_MAX`.
-const KEYS_BASE_LIMIT: usize = 128;
 
 /// Implements `Store::find_expired_keys`.
 pub(in crate::store) fn find_expired_keys(
     published: &PublishedGroups,
     apply_state: &SharedGroupState,
     group: u32,
+    keys_wanted: usize,
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
     let _search_guard = apply_state.expiry_search_lock.lock();
     let arrival_rate = apply_state.expiry_index.lock().take_arrival_rate();
     let mut search = ExpirySearch {
-        keys_max: KEYS_MAX.min(KEYS_BASE_LIMIT + 2 * arrival_rate),
+        // Deleting twice as many timers as writers set keeps up with any sustained load.
+        keys_max: KEYS_MAX.min(keys_wanted + 2 * arrival_rate),
         time: published.applied(group).clock().ttl_time(),
         ..ExpirySearch::default()
     };
+    apply_state.expiry_index.lock().start_sweep(search.time);
     let (mut scanned_spans, mut outcome) = (Vec::new(), Ok(()));
     while !search.is_at_limit() && outcome.is_ok() {
-        let Some(span) = apply_state.expiry_index.lock().check_out(search.time) else {
+        let Some(span) = apply_state.expiry_index.lock().check_out() else {
             break;
         };
         // Until the span is checked in again, the index tracks new timers in it. Take the
@@ -57,13 +56,18 @@ pub(in crate::store) fn find_expired_keys(
         });
         scanned_spans.push((span.first, update));
     }
-    // Return the spans to the index by ascending key, so that none is merged into a span that
-    // is still checked out.
-    scanned_spans.sort_by(|(a, _), (b, _)| a.cmp(b));
+    // The spans are in key order, so none is merged into a span that is still checked out.
     let mut index = apply_state.expiry_index.lock();
     for (first, update) in scanned_spans {
         index.check_in(&first, update);
     }
+    if let Some(first) = search.unscanned_from.take() {
+        index.extend_sweep(first);
+    }
+    if search.commands.len() < keys_wanted {
+        index.end_sweep_if_complete();
+    }
+    drop(index);
     search.finish(out);
     outcome
 }
@@ -73,6 +77,8 @@ struct ExpirySearch {
     time: u64,
     keys_max: usize,
     timers_scanned: usize,
+    /// Set if the search reached a limit in the middle of a span.
+    unscanned_from: Option<Key>,
     commands: Vec<fbs::CommandHeader>,
     keys: Vec<u8>,
 }
@@ -113,6 +119,7 @@ impl ExpirySearch {
                 if self.is_at_limit() {
                     // The unscanned rest keeps the old due time.
                     new_spans.push((key.into(), span.due));
+                    self.unscanned_from = Some(key.into());
                     break;
                 }
                 new_spans.push((key.into(), NEVER));
