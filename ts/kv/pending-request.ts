@@ -95,6 +95,11 @@ export class PendingRequest {
     return this.requester.sink ?? this.requester;
   }
 
+  /** True if the requester expects a response soon, which is not the case for a watch. */
+  get isInProgress(): boolean {
+    return !this.#hasReplied && this.requester.alive && !this.isWatch;
+  }
+
   get isWrite(): boolean {
     return this.kind === FRAME.write;
   }
@@ -303,6 +308,8 @@ export class RequestBudget {
 // The time span of one slot of `DeadlineWheel`, and the number of slots.
 const SLOT_MS = 32;
 const SLOTS = 256;
+/** With more requests than this between two ticks, a node is not idle even if it has answered them all. */
+const IDLE_REQUESTS_MAX = 16;
 
 /**
  * A timer wheel with the deadlines of all pending requests. Adding a request costs one array push, and a request that
@@ -315,6 +322,8 @@ export class DeadlineWheel {
    * `advance`, and a slot would keep them in memory for seconds.
    */
   #recent: PendingRequest[] = [];
+  /** The requests that were in progress at the last `advance`. */
+  #inProgress: PendingRequest[] = [];
   /** The last slot that was processed. Slots are numbered from time zero, and slot n is stored at index `n % SLOTS`. */
   #currentSlot: number;
 
@@ -324,6 +333,11 @@ export class DeadlineWheel {
 
   add(pending: PendingRequest): void {
     this.#recent.push(pending);
+  }
+
+  get isIdle(): boolean {
+    if (this.#inProgress.length > 0 || this.#recent.length > IDLE_REQUESTS_MAX) return false;
+    return !this.#recent.some(({ isInProgress }) => isInProgress);
   }
 
   #insert(pending: PendingRequest): void {
@@ -343,6 +357,7 @@ export class DeadlineWheel {
   /** Calls `onExpired` for each pending request whose deadline has passed. */
   advance(now: number, onExpired: (pending: PendingRequest) => void): void {
     for (const pending of this.#recent) if (!pending.releaseIfAbandoned()) this.#insert(pending);
+    this.#inProgress = this.#inProgress.concat(this.#recent).filter(({ isInProgress }) => isInProgress);
     this.#recent = [];
     const lastSlot = Math.floor(now / SLOT_MS);
     const firstSlot = Math.max(this.#currentSlot + 1, lastSlot - SLOTS + 1);

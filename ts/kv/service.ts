@@ -518,6 +518,10 @@ export class KvService implements MultiRaftService {
     this.#dispatcher.release(replica);
   }
 
+  get needsTicks(): boolean {
+    return this.#router.needsTicks;
+  }
+
   onTick(now: number): void {
     for (const ticker of this.#tickers) ticker.tick(now);
     const { wallClocks } = this.#deps;

@@ -35,6 +35,8 @@ export interface MultiRaftService {
   /** Called when the role, term or leader of a replica has changed. */
   onRoleChange(replica: ReplicaHandle): void;
   onTick(now: number): void;
+  /** True while a request may depend on `onTick` for a retry or a timeout. Otherwise the node may skip ticks. */
+  readonly needsTicks: boolean;
   /**
    * Called with a network message from a peer that is meant for the service, such as a request forwarded to the leader.
    * `from` is the peer's node id, `kind` is the message type (a `PEER_FRAME` value), `head` is the encoded message, and

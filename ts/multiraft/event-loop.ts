@@ -13,6 +13,7 @@ import type { Scheduler } from './scheduler.js';
 import type { DescriptorBroadcast } from './shards/descriptor-broadcast.js';
 import type { ReplicaLifecycle } from './shards/lifecycle.js';
 import type { Quiescence } from './shards/quiescence.js';
+import type { Tick } from './tick-pacer.js';
 
 interface EventLoopOptions {
   readonly nodeId: number;
@@ -35,7 +36,7 @@ interface EventLoopOptions {
   readonly fail: (error: unknown) => void;
 }
 
-/** The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick of `Ticker`. */
+/** The main loop of a node: the order of the steps in a turn, which `Scheduler` starts, and in a tick. */
 export class EventLoop {
   readonly #options: EventLoopOptions;
   /** The number of groups that splits have created, as of the last turn. */
@@ -123,7 +124,7 @@ export class EventLoop {
     storage.stateMachine.startDeferredApply();
   }
 
-  tick(now: number, afterPause: boolean): void {
+  tick({ now, afterPause, skippedTicks, nextDelayMs }: Tick): void {
     const { logger, nodeId, busyPoller, scheduler, admission, quiescence, metaReplica } = this.#options;
     const { laggingFollowers, lifecycle, descriptorBroadcast, periodicTasks, service, fail } = this.#options;
     if (afterPause)
@@ -137,8 +138,9 @@ export class EventLoop {
       scheduler.endGroupCommit();
       admission.retryAdmission();
       const { activeReplicas } = quiescence;
-      quiescence.tick(now, /* mayQuiesce */ (replica) => replica !== metaReplica);
+      quiescence.tick(now, nextDelayMs, /* mayQuiesce */ (replica) => replica !== metaReplica);
       laggingFollowers.recount(activeReplicas);
+      if (admission.isAdmitted) metaReplica.addSkippedTicks(skippedTicks);
       scheduler.tick(now, afterPause, admission.isAdmitted);
       lifecycle.tick(activeReplicas);
       descriptorBroadcast.measureSizes(now, activeReplicas);

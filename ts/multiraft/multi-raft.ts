@@ -40,7 +40,6 @@ import { BufferPool } from './log/staging.js';
 import { Admission } from './membership/admission.js';
 import type { PeerView } from './membership/conf-entries.js';
 import type { Membership } from './membership/membership.js';
-import { TICKS_PER_HEARTBEAT } from './options.js';
 import { LaggingFollowers } from './peers/catch-up.js';
 import { ControlMessageSender } from './peers/control-messages.js';
 import { SharedDeferrals } from './peers/deferred-followers.js';
@@ -61,7 +60,7 @@ import { PlacementCommandHandler } from './shards/placement-commands.js';
 import { Quiescence } from './shards/quiescence.js';
 import { SnapshotManager } from './snapshot/manager.js';
 import { SnapshotTraffic } from './snapshot/traffic.js';
-import { Ticker } from './ticker.js';
+import { TickPacer } from './tick-pacer.js';
 
 export type { MultiRaftOptions, MultiRaftService } from './dependencies.js';
 export type { PeerInfo } from './peers/peer-table.js';
@@ -109,7 +108,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   readonly #laggingFollowers: LaggingFollowers;
   readonly #snapshotTraffic: SnapshotTraffic;
   readonly #diskHealthLog: DiskHealthLog;
-  #ticker: Ticker | undefined;
+  #tickPacer: TickPacer | undefined;
   #service: MultiRaftService | null = null;
 
   /** Builds the components from the bottom up: each one receives only components that are complete. */
@@ -205,13 +204,22 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const scheduler = this.#scheduler;
     const { clock, times } = this.#options;
     const loop = this.#createEventLoop(service);
-    const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, loop.tick.bind(loop));
-    scheduler.start(() => loop.turn());
+    const tickPacer = new TickPacer({
+      clock,
+      times,
+      metaReplica: this.metaReplica,
+      needsTicks: () => this.#needsTicks || service.needsTicks,
+      tick: (tick) => loop.tick(tick),
+    });
+    this.#tickPacer = tickPacer;
+    scheduler.start(() => {
+      loop.turn();
+      tickPacer.afterTurn();
+    });
     for (const replica of scheduler.all) replica.setListener(service.onReplicaAdded(replica));
     this.#admission.start();
-    await this.#options.network.start(this.#createPeerEvents(service));
-    if (!this.isStopped) this.#ticker.start();
+    await this.#options.network.start(this.#createPeerEvents(service, tickPacer));
+    if (!this.isStopped) tickPacer.start();
     scheduler.schedule(this.metaReplica);
     if (this.membership.ids.length > 1) return;
     for (const replica of scheduler.all) {
@@ -277,7 +285,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   stop(): void {
     this.#runState.isStopped = true;
     this.#scheduler.stop();
-    this.#ticker?.stop();
+    this.#tickPacer?.stop();
     this.consistencyChecker.stop();
     for (const replica of this.#scheduler.all) replica.stop();
     for (const timer of Object.values(this.#timers)) timer.stop();
@@ -318,6 +326,12 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     }
     if (failure !== undefined) throw failure;
     return { ...metaSnapshot, bytes };
+  }
+
+  /** The meta replica is always active, so only a second active replica counts. */
+  get #needsTicks(): boolean {
+    const { activeReplicas } = this.#quiescence;
+    return activeReplicas.size > 1 || this.#scheduler.hasAfterTurnCallbacks || !this.#admission.mayCampaign;
   }
 
   #onMembershipStateChange({ mayCampaign, isParticipating, metaReplica }: Admission): void {
@@ -486,13 +500,14 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     });
   }
 
-  #createPeerEvents(service: MultiRaftService): PeerEvents {
+  #createPeerEvents(service: MultiRaftService, tickPacer: TickPacer): PeerEvents {
     const { nodeId, clock, logger } = this.#options;
     return new PeerEvents(this, {
       nodeId,
       clock,
       logger,
       service,
+      tickPacer,
       admission: this.#admission,
       peerTable: this.#peerTable,
       metaReplica: this.metaReplica,

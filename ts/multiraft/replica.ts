@@ -703,6 +703,11 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#compactor.maybeCompact(now, progress, /* isQuiescent */ false, this.#snapshots);
   }
 
+  /** Advances the Raft clock by the ticks that an idle node has slept through. A regular `tick` must follow. */
+  addSkippedTicks(count: number): void {
+    for (let i = 0; i < count; i++) this.#raft.tick();
+  }
+
   // ---- Proposing, handling `Ready` and applying
 
   /** Proposes the accumulated commands, and then the next configuration change, if any. */

@@ -67,6 +67,10 @@ export class Scheduler implements ReplicaScheduler {
     this.#afterTurnCallbacks.push(callback);
   }
 
+  get hasAfterTurnCallbacks(): boolean {
+    return this.#afterTurnCallbacks.length > 0;
+  }
+
   #runAfterTurnCallbacks(): void {
     if (this.#afterTurnCallbacks.length > 0) for (const callback of this.#afterTurnCallbacks.splice(0)) callback();
   }

@@ -232,7 +232,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'heartbeatIntervalMs',
     milliseconds,
     DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
-    'The interval between heartbeats from the leader. At most a fifth of `electionTimeoutMs`.',
+    'The interval between heartbeats from the leader. At most a fifth of `electionTimeoutMs`. An idle leader waits up to 2.5 times as long.',
   ),
 
   defineOption(

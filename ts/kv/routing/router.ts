@@ -172,6 +172,10 @@ export class Router implements Rejector {
     this.#deadlines.failAll(makeError);
   }
 
+  get needsTicks(): boolean {
+    return !this.#deadlines.isIdle;
+  }
+
   get isClosed(): boolean {
     return this.#makeClosedError !== null;
   }

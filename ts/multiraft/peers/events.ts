@@ -20,6 +20,7 @@ import type { DescriptorBroadcast } from '../shards/descriptor-broadcast.js';
 import type { ReplicaLifecycle } from '../shards/lifecycle.js';
 import type { PlacementCommandHandler } from '../shards/placement-commands.js';
 import type { QuiesceMessage, Quiescence } from '../shards/quiescence.js';
+import type { TickPacer } from '../tick-pacer.js';
 import type { LaggingFollowers } from './catch-up.js';
 import type { LinkMonitor } from './link-monitor.js';
 import type { PartitionDetector } from './partial-partition.js';
@@ -41,6 +42,7 @@ export interface PeerEventsOptions {
   readonly peerTable: PeerTable;
   readonly metaReplica: Replica;
   readonly scheduler: Scheduler;
+  readonly tickPacer: TickPacer;
   readonly lifecycle: ReplicaLifecycle;
   readonly quiescence: Quiescence;
   readonly shardMap: ShardMapCache;
@@ -166,6 +168,7 @@ export class PeerEvents implements NetworkHandler {
    */
   #onRaftFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
     const { nodeId, scheduler, lifecycle, admission, quiescence, metaReplica } = this.#options;
+    let hasMetaLeaderMessage = false;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
       // Messages are addressed by replica id. `nodeOf` returns the id of the replica's node.
@@ -192,12 +195,14 @@ export class PeerEvents implements NetworkHandler {
         quiescence.onMessage(replica, validated);
         scheduler.scheduleQuietly(replica);
         replica.step(validated);
+        if (replica === metaReplica && message.from === replica.leader) hasMetaLeaderMessage = true;
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
         this.localNode.fail(error);
         return;
       }
     }
+    if (hasMetaLeaderMessage) this.#options.tickPacer.onLeaderMessage();
   }
 
   /** Dispatches control messages, which concern a group but are not Raft messages (ts/proto/control-messages.ts). */

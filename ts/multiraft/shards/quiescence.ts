@@ -145,9 +145,10 @@ export class Quiescence {
 
   /**
    * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
+   * @param nextDelayMs - How much later than usual the next tick may come. A check that is due by then runs now.
    * @param mayQuiesce - Returns false for the cluster's metadata group, which always stays active.
    */
-  tick(now: number, mayQuiesce: (replica: Replica) => boolean): void {
+  tick(now: number, nextDelayMs: number, mayQuiesce: (replica: Replica) => boolean): void {
     for (const replica of this.activeReplicas) {
       const { lastIndex: index } = replica;
       const idle = this.#idlePeriods.get(replica);
@@ -157,7 +158,7 @@ export class Quiescence {
       else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
     // Four times per election timeout, send keep-alives, and wake the followers whose leader's node is silent.
-    if (now - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
+    if (now + nextDelayMs - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
     this.#lastLivenessCheckAt = now;
     for (const [node, replicas] of this.#quiescentByPeer) {
       if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
