@@ -175,9 +175,9 @@ describe('leader placement', () => {
       const { shards } = converged(layout);
       const ledBy = (id: number): number => shards.filter(({ leader }) => leader === id).length;
       for (const shard of shards) {
-        const bundle = shards.filter((other) => copysetOf(other) === copysetOf(shard));
-        assert.ok(bundle.every(({ leader }) => leader === shard.leader));
-        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * bundle.length > ledBy(shard.leader)));
+        const colocated = shards.filter((other) => copysetOf(other) === copysetOf(shard));
+        assert.ok(colocated.every(({ leader }) => leader === shard.leader));
+        assert.ok(shard.nodes.every((id) => ledBy(id) + 1.5 * colocated.length > ledBy(shard.leader)));
       }
     });
   });

@@ -29,7 +29,7 @@ interface NodeLoad {
 
 /**
  * Assigns the busy leaders of a saturated node to nodes with headroom, and removes the assignments after a long calm.
- * The planner carries them out, and keeps all other leaders together (leader-bundles.ts).
+ * The planner carries them out, and keeps all other leaders together (leader-colocation.ts).
  *
  * SAFETY: leadership does not oscillate.
  * Claim:   while the request rates are steady and no node fails, load moves each leader at most once.

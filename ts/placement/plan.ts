@@ -12,12 +12,12 @@
 // - balance.ts: the algorithm that balances a resource with few moves.
 // - replica-balance.ts: the allowed moves of replicas.
 // - move-candidates.ts: the shards that can be moved off each node.
-// - leader-bundles.ts: one leader for the shards that share their nodes.
+// - leader-colocation.ts: one leader for the shards that share their nodes.
 
 import { balance } from './balance.js';
 import { CandidateNodes } from './candidate-nodes.js';
 import { placeWholeShards } from './copysets.js';
-import { planLeaders } from './leader-bundles.js';
+import { planLeaders } from './leader-colocation.js';
 import type { PlanNode, PlanShard } from './plan-input.js';
 import { ReplicaBalance } from './replica-balance.js';
 import { TargetPlacement } from './target-placement.js';
