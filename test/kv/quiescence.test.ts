@@ -66,6 +66,7 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
   const replicaAt = (id: number) => sim.node(id).multiRaft?.find(3);
   // The meta group never quiesces, so its leader keeps talking to every node. The other two nodes have no such traffic
   // between them, so one of them must lead the shard.
+  await requestPlacement(sim, metaLeader, { type: 'lead', shard: 3, node: (metaLeader % 3) + 1 });
   const currentMetaLeader = (): number => sim.leader(sim.ids);
   const shardLeader = (): number => sim.ids.find((id) => replicaAt(id)?.role === 'leader') ?? 0;
   await runUntilAsync(

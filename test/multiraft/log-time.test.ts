@@ -52,6 +52,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     bufferPool: new BufferPool(),
     logUsage: { groupCount: 0 },
     laggingFollowers: {},
+    sharedDeferrals: {},
     wallClocks: { earliest: () => 0, latest: () => 0 },
     clock: new ProcessClock(new VirtualTime()),
     logger: SILENT_LOGGER,

@@ -67,7 +67,7 @@ export class ShardedHarness implements AsyncDisposable {
     for (const key of splits) await harness.runUntilDone(harness.cluster.split(key, { force: true }));
     // Without splits, all keys are in the first Raft group, which has a replica on every node.
     await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
-    if (options.spreadLeaders) await harness.#spreadLeaders();
+    if (options.spreadLeaders && options.splits !== '') await harness.#spreadLeaders();
     return harness;
   }
 
