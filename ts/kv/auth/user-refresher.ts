@@ -55,6 +55,7 @@ export class UserRefresher {
   #leaderPolledAt = Number.NEGATIVE_INFINITY;
   #localPolledAt = Number.NEGATIVE_INFINITY;
   #isPollingLocal = false;
+  #hasLocalPollFailed = false;
   #isPollingLeader = false;
 
   constructor(deps: UserRefresherDeps, accounts: Accounts, access: AccessControl) {
@@ -94,7 +95,8 @@ export class UserRefresher {
     while (this.#stored.revision < revision || !this.#isStoredFlushed) {
       // The store of a diverged replica is not read, so waiting would not help.
       if (shouldGiveUp() || cluster.isStopped || cluster.metaReplica.isDiverged) return false;
-      if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
+      // A poll causes a turn, so only `tick` repeats one that has failed.
+      if (!this.#isPollingLocal && !this.#hasLocalPollFailed) this.#pollLocal().catch(ignore);
       await new Promise<void>((resolve) => turns.afterNextTurn(resolve));
     }
     return true;
@@ -117,8 +119,11 @@ export class UserRefresher {
       const newTable = revision > this.#seenRevision ? await this.#deps.userStore.readLocal() : undefined;
       this.#flushIfChanged(revision, membership.index <= applied ? membership.index : this.#stored.confIndex);
       this.#polledAppliedIndex = applied;
+      this.#hasLocalPollFailed = false;
       // The load is not awaited, because it may need further polls.
       if (newTable !== undefined) this.loadIfNewer(newTable).catch(ignore);
+    } catch {
+      this.#hasLocalPollFailed = true;
     } finally {
       this.#isPollingLocal = false;
     }
