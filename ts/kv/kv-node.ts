@@ -273,7 +273,7 @@ export class KvNode {
   /**
    * Transfers this node's leaderships in preparation for closing it. Clients follow the new leaders automatically.
    *
-   * If the node leads any group, resolves when its requests in flight have finished, or after two election timeouts.
+   * If the node steps down, resolves when its requests in flight have finished, or after two election timeouts.
    *
    * @returns True if at least one transfer was started, and this node stepped down in every group in which one was.
    */

@@ -213,6 +213,9 @@ export interface TurnRequests {
   requestTurn(): void;
   /** Sends the queued peer messages at the end of this turn. */
   requestNetworkFlush(): void;
-  /** Calls `callback` once, after the next turn or when the node stops. The node must not have stopped yet. */
+  /**
+   * Calls `callback` once, after the next turn or when the node stops. It requests no turn, but every tick causes one.
+   * The node must not have stopped yet.
+   */
   afterNextTurn(callback: () => void): void;
 }

@@ -60,6 +60,7 @@ export class Progress {
    */
   deferEntries = false;
   deferRounds = false;
+  /** The choice that this group shares with the other groups on the same nodes. */
   shared: SharedDeferral = { deferEntries: false };
   /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
   catchUpBytes = 0;

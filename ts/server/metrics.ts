@@ -171,7 +171,7 @@ function writeRequests(out: Exposition, metrics: MetricsSnapshot): void {
   out.gauge('eraft_reads_waiting', 'Read batches awaiting a response', metrics.readsWaiting);
   out.gauge('eraft_watchers', 'Watches and lock requests waiting for a change', metrics.watchers);
   out.gauge('eraft_frames_waiting_for_leader', 'Frames waiting for a leader', metrics.framesWaitingForLeader);
-  out.gauge('eraft_forwards_pending', 'Forwarded frames awaiting a response', metrics.forwardsPending);
+  out.gauge('eraft_forwards_pending', 'Forwarded client frames awaiting a response', metrics.forwardsPending);
   out.histogram('eraft_commit_duration_seconds', 'Write latency from proposal to response', metrics.commitSeconds);
   out.histogram('eraft_batch_commands', 'Commands per log entry', metrics.batchCommands);
 }

@@ -11,6 +11,8 @@ import type { CoalescingTimer } from '../coalescing-timer.js';
 const BUSY_GROUPS_MIN = 4;
 /** Entries that no quorum waits for are then delayed further, by this multiple of `followerDelayMs`. */
 const BACKLOG_DELAY_FACTOR = 8;
+/** Bounds the entries that past configurations leave behind. Forgetting an entry only makes batches smaller. */
+const PLACEMENTS_MAX = 4_096;
 
 /**
  * Makes the groups whose voters are on the same nodes defer the same followers. If each group chose for itself, every
@@ -22,6 +24,7 @@ export class SharedDeferrals {
   readonly get = (follower: ReplicaId, { voters, outgoing }: Configuration): SharedDeferral => {
     const key = [[follower], voters, outgoing].map((ids) => ids.map(nodeOf).sort((a, b) => a - b)).join('/');
     const deferral = this.#byPlacement.get(key) ?? { deferEntries: false };
+    if (this.#byPlacement.size >= PLACEMENTS_MAX) this.#byPlacement.clear();
     this.#byPlacement.set(key, deferral);
     return deferral;
   };
