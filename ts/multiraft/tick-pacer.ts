@@ -9,7 +9,7 @@ import { Ticker } from './ticker.js';
 
 /** How long the meta group's log and leader must be unchanged before the node counts as idle. */
 const IDLE_AFTER_MS = 2_000;
-/** Bounds the delay of periodic tasks. */
+/** The longest sleep of a leader. Tasks that visit a few shards per tick slow down in proportion. */
 const SLEEP_MS_MAX = 250;
 /** Half of the shortest election timeout that a peer with the same heartbeat interval can have. */
 const SLEEP_TICKS_MAX = 5;

@@ -106,6 +106,7 @@ impl Flusher {
 
     pub(in crate::store) fn flush(&self) -> Result<(), StoreError> {
         self.deletions_since_flush.store(0, Ordering::Relaxed);
+        self.mass_expiry.lock().on_flush();
         self.flush_memtables()?;
         self.reload_flushed_indexes()
     }

@@ -28,6 +28,11 @@ impl MassExpiry {
         self.keys.saturating_mul(TOMBSTONES_PER_KEY)
     }
 
+    /// Flushed tombstones must not postpone the flush that later deletions need.
+    pub fn on_flush(&mut self) {
+        (self.keys, self.keys_at_last_check) = (0, 0);
+    }
+
     pub fn end_if_slow(&mut self, now_ms: u64) {
         if now_ms < self.check_at_ms {
             return;

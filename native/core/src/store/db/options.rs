@@ -125,7 +125,7 @@ impl StoreOptions {
         options.create_missing_column_families(true);
         // Keeps the column families consistent without a WAL (see `change_log_family.rs`).
         options.set_atomic_flush(true);
-        // The column families share the memory that one of them may use alone.
+        // RocksDB flushes when both column families together approach this size. It is not a cap.
         options.set_db_write_buffer_size(3 * self.memtable_bytes);
         options.set_paranoid_checks(true);
         if let Some(memory_disk) = &self.memory_disk {

@@ -64,6 +64,7 @@ pub(in crate::store) fn find_expired_keys(
     if let Some(first) = search.unscanned_from.take() {
         index.extend_sweep(first);
     }
+    // The caller searches again before a full batch is applied. A new sweep would repeat its keys.
     if search.commands.len() < keys_wanted {
         index.end_sweep_if_complete();
     }
