@@ -61,16 +61,14 @@ async function measureIdleUsage(
   return { cpuPercent, privateBytes: median(cluster.pids.map(privateBytesOf)) };
 }
 
-/**
- * Kills the node that leads the meta group (the group that stores cluster metadata), and measures the time until every
- * group has a leader again.
- */
+/** Kills the node that leads the most groups, and measures the time until every group has a leader again. */
 export function measureFailover({ groups }: ManyGroupsOptions, context: BenchContext): Promise<GoalResult[]> {
   const flags = ['--election-timeout-ms', String(ELECTION_TIMEOUT_MS)];
   const killAndMeasure = async (cluster: EraftCluster): Promise<GoalResult[]> => {
-    const victim = await cluster.leaderId();
+    const counts = await Promise.all(cluster.endpoints.map((endpoint) => countLeaders([endpoint])));
+    const ledByVictim = Math.max(...counts);
+    const victim = counts.indexOf(ledByVictim) + 1;
     const survivors = NODES.filter((node) => node !== victim).map((node) => cluster.endpoints[node - 1] ?? '');
-    const ledByVictim = (await countLeaders(cluster.endpoints)) - (await countLeaders(survivors));
     const started = performance.now();
     await cluster.killNode(victim);
     while ((await countLeaders(survivors)) < groups) {

@@ -60,6 +60,7 @@ test('no leader moves for a short burst, for a single hot shard, or to nodes wit
   const { run } = createCluster(6);
   assert.deepEqual(await run(8, [40, 40, 40]), []);
   assert.deepEqual(await run(60, [200]), []);
+  assert.deepEqual(await run(60, [200, 2, 2]), []);
   assert.deepEqual(await run(60, [40, 40, 40], (rate) => Math.max(70, linear(rate))), []);
 });
 

@@ -180,6 +180,10 @@ export class PlacementController {
     this.#lastPlan = { inputs, at: now, converged: false };
     const converged = this.#sendPlacementCommands(now);
     await this.#history.record(this.currentLayout.shards);
+    // The planner ignores obsolete assignments, so a failure to remove them must not hold back its commands.
+    await this.#overrides.leadersByLoad.removeWhere(
+      (group, { node }) => !this.#deps.shardMap.nodesOf(group).includes(node),
+    );
     this.#lastPlan = { inputs, at: now, converged };
   }
 
@@ -227,9 +231,6 @@ export class PlacementController {
     await this.#overrides.pinnedNodes.removeWhere((_, nodes) => !nodes.every((id) => members.has(id)));
     await this.#overrides.preferredLeaders.removeWhere(
       (group, node) => !this.#deps.shardMap.nodesOf(group).includes(node),
-    );
-    await this.#overrides.leadersByLoad.removeWhere(
-      (group, { node }) => !this.#deps.shardMap.nodesOf(group).includes(node),
     );
   }
 

@@ -7,6 +7,8 @@ import type { PlanNode } from './plan-input.js';
 const SATURATED_PERCENT = 85;
 /** A node has *headroom* up to this utilization. The gap pays for the smaller batches of spread leaders. */
 const HEADROOM_PERCENT = 60;
+/** Leaders stay if moving them would lower the node's utilization by less than this. */
+const RELIEF_PERCENT_MIN = 5;
 /** Durations in report intervals, which normally last two seconds. */
 const SPREAD_AFTER_REPORTS = 5;
 const GATHER_AFTER_REPORTS = 150;
@@ -102,6 +104,7 @@ export class LeaderLoadBalancer {
       estimates.set(node, estimate(node) + cost).set(source, estimate(source) - cost);
       assignments.set(shard.group, { node, opsPerSecond });
     }
+    if (this.#percentOf(source) - estimate(source) < RELIEF_PERCENT_MIN) return new Map();
     // The next decision about these nodes must rest on reports that show the effect of this one.
     for (const node of estimates.keys()) this.#loads.delete(node);
     return assignments;
@@ -141,7 +144,8 @@ export class LeaderLoadBalancer {
     const assignment = this.#overrides.leadersByLoad.get(shard.group);
     if (assignment === undefined) return false;
     if (this.#rateOf(shard) >= CALM_RATE_FACTOR * assignment.opsPerSecond) return false;
-    return shard.nodes.every((node) => this.#hasHeadroom(node));
+    // The rate may have fallen because the assigned node is saturated, which is no reason to stay there.
+    return shard.nodes.every((node) => node === assignment.node || this.#hasHeadroom(node));
   }
 
   #hasHeadroom(node: number): boolean {

@@ -131,7 +131,7 @@ export class UserRefresher {
 
   /**
    * Flushes the store after a change of the table, and after a change of the configuration, which `#pollLocal` waits
-   * for at startup. Without a quorum, a restarted node could not apply either from its log.
+   * for at startup. Without a quorum, a restarted node could not apply the table from its log.
    */
   #flushIfChanged(revision: number, confIndex: number): void {
     if (revision === 0 || (revision === this.#stored.revision && confIndex === this.#stored.confIndex)) return;
