@@ -117,19 +117,20 @@ impl DiskSpace {
             false => target_bytes(unflushed_bytes),
             true => BASE_RESERVE_BYTES,
         };
-        if self.reserved_bytes.load(Ordering::Relaxed) < target {
+        let is_short = if self.reserved_bytes.load(Ordering::Relaxed) < target {
             let reserved = reserve_up_to(self.dir.fs(), self.dir.path(), target);
             self.reserved_bytes.store(reserved, Ordering::Relaxed);
-            // If the flag changes, wake the JavaScript threads (`subscribers`), so that they
-            // notice.
-            let is_short = reserved < target;
-            if self
-                .is_reserve_below_target
-                .swap(is_short, Ordering::Relaxed)
-                != is_short
-            {
-                self.subscribers.wake_all();
-            }
+            reserved < target
+        } else {
+            // `check` may have seen a shortage that ended before the reserve was released.
+            self.is_reserve_below_target.load(Ordering::Relaxed)
+                && is_space_low(self.dir.path(), unflushed_bytes)
+        };
+        let was_short = self
+            .is_reserve_below_target
+            .swap(is_short, Ordering::Relaxed);
+        if was_short != is_short {
+            self.subscribers.wake_all();
         }
     }
 }
