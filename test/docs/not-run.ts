@@ -48,7 +48,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (options) => assertAcceptsOptions('build/test/simulation/command.js', options),
   },
   {
-    pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
+    pattern: /^npm (?:run )?(start|build|test|pack:all|proto|docs)$/,
     reason:
       'these scripts rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
     check: assertHasScript,
