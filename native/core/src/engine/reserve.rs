@@ -23,6 +23,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 use super::completions::Subscribers;
 use super::data_dir::DataDir;
 use crate::sys::{self, FileSystem, OpenMode};
@@ -48,6 +50,8 @@ pub(crate) struct DiskSpace {
     is_reserve_below_target: AtomicBool,
     /// True while the store cannot write because the disk is full. Applying entries is retried.
     store_full: AtomicBool,
+    /// Keeps concurrent changes of `store_full` from reaching the WAL in the opposite order.
+    store_full_update: Mutex<()>,
 }
 
 impl DiskSpace {
@@ -66,12 +70,14 @@ impl DiskSpace {
             reserved_bytes: AtomicU64::new(reserved_bytes),
             is_reserve_below_target: Default::default(),
             store_full: Default::default(),
+            store_full_update: Default::default(),
         }
     }
 
     /// Records whether the store is out of disk space. While it is, the WAL releases its
     /// preallocated space.
     pub fn set_store_full(&self, full: bool) {
+        let _guard = self.store_full_update.lock();
         if self.store_full.swap(full, Ordering::Relaxed) != full {
             self.wal.set_store_disk_full(full);
         }
@@ -121,10 +127,11 @@ impl DiskSpace {
             let reserved = reserve_up_to(self.dir.fs(), self.dir.path(), target);
             self.reserved_bytes.store(reserved, Ordering::Relaxed);
             reserved < target
-        } else {
+        } else if self.is_reserve_below_target.load(Ordering::Relaxed) {
             // `check` may have seen a shortage that ended before the reserve was released.
-            self.is_reserve_below_target.load(Ordering::Relaxed)
-                && is_space_low(self.dir.path(), unflushed_bytes)
+            is_space_low(self.dir.path(), unflushed_bytes)
+        } else {
+            return;
         };
         let was_short = self
             .is_reserve_below_target
@@ -193,4 +200,52 @@ fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::sys::RealFileSystem;
+    use crate::wal::WalOptions;
+
+    const MORE_THAN_ANY_DISK_BYTES: u64 = 1 << 62;
+
+    /// Uses the real file system, because `is_space_low` asks the operating system.
+    fn disk_space_with_base_reserve(path: &Path) -> DiskSpace {
+        let fs: Arc<dyn FileSystem> = Arc::new(RealFileSystem);
+        let options = WalOptions {
+            segment_bytes: 64 * 1024,
+            segment_bytes_first: None,
+            growth_threshold_bytes: 0,
+            tail_bytes: 4096,
+            frame_bytes_max: 4096,
+            threads: false,
+            direct_io: false,
+            busy_poll: Duration::ZERO,
+            salt: 1,
+            repair_groups: Vec::new(),
+            clock_micros: Arc::new(|| 0),
+        };
+        let (wal, _) = Wal::open(fs.clone(), &path.join("log"), options, Arc::new(|| ())).unwrap();
+        DiskSpace::new(
+            DataDir::new(fs, path.to_path_buf()),
+            Arc::new(wal),
+            Arc::default(),
+            /* is_in_memory */ false,
+            BASE_RESERVE_BYTES,
+        )
+    }
+
+    #[test]
+    fn a_shortage_that_ends_before_the_reserve_is_released_does_not_keep_the_disk_full() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk_space = disk_space_with_base_reserve(dir.path());
+        assert!(disk_space.check(MORE_THAN_ANY_DISK_BYTES));
+        assert!(disk_space.is_full());
+
+        disk_space.refill_reserve(0);
+        assert!(!disk_space.is_full());
+    }
 }
