@@ -104,7 +104,8 @@ export class LeaderLoadBalancer {
       estimates.set(node, estimate(node) + cost).set(source, estimate(source) - cost);
       assignments.set(shard.group, { node, opsPerSecond });
     }
-    if (this.#percentOf(source) - estimate(source) < RELIEF_PERCENT_MIN) return new Map();
+    const reliefPercent = this.#percentOf(source) - estimate(source);
+    if (reliefPercent < RELIEF_PERCENT_MIN && assignments.size < CHANGES_PER_UPDATE_MAX) return new Map();
     // The next decision about these nodes must rest on reports that show the effect of this one.
     for (const node of estimates.keys()) this.#loads.delete(node);
     return assignments;
