@@ -41,7 +41,10 @@ test('leaders spread under saturation, stay spread under a new controller, and g
   };
   await readFor(1_500, 1, 0.9);
   assert.deepEqual(await leadingNodes(harness), [first], 'no node has headroom');
-  await readFor(1_200, 1, 0.3);
+  // Both other nodes must have shown headroom first, or the one that reports earlier gets all the moved leaders.
+  await readFor(1_000, 0.5, 0.3);
+  // The simulated utilization does not fall when leaders move, so saturation lasts for only one decision.
+  await readFor(800, 1, 0.3);
   await readFor(1_000, 0.5, 0.5);
   assert.equal((await leadingNodes(harness)).length, 3);
 
