@@ -128,7 +128,7 @@ impl DiskSpace {
             self.reserved_bytes.store(reserved, Ordering::Relaxed);
             reserved < target
         } else if self.is_reserve_below_target.load(Ordering::Relaxed) {
-            // `check` may have seen a shortage that ended before the reserve was released.
+            // `check` found too little space, but that may have changed since.
             is_space_low(self.dir.path(), unflushed_bytes)
         } else {
             return;
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_that_ends_before_the_reserve_is_released_does_not_keep_the_disk_full() {
+    fn the_disk_is_no_longer_full_if_space_returns_before_the_reserve_is_released() {
         let dir = tempfile::tempdir().unwrap();
         let disk_space = disk_space_with_base_reserve(dir.path());
         assert!(disk_space.check(MORE_THAN_ANY_DISK_BYTES));
