@@ -2,7 +2,7 @@
 // must fail to type-check.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Client, Condition, Entry, KeyValue, Operation, TransactionResult, WriteResult } from '../../ts/client.js';
+import type { Client, Condition, Entry, KeyValue, Operation, SwapResult, WriteResult } from '../../ts/client.js';
 
 /** The type in which the API returns binary keys and values. */
 type Raw = Uint8Array<ArrayBuffer>;
@@ -26,7 +26,7 @@ export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   assertSameType<typeof many, (Entry<string, string> | undefined)[]>(true);
   const writeResult = await text.put('k', 'v', { previous: true, timeoutMs: 5, signal: undefined });
   assertSameType<typeof writeResult, WriteResult<Entry<string, string>>>(true);
-  const result: TransactionResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
+  const result: SwapResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
   if (result.ok) assertSameType<typeof result.revision, number>(true);
   else assertSameType<(typeof result.failed)[number]['current'], Entry<string, string> | undefined>(true);
   for await (const e of text.scan({ prefix: 'a', snapshot: true }))

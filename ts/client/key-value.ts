@@ -36,6 +36,10 @@ export interface Entry<K, V> {
    * different shards are not comparable.
    */
   readonly revision: number;
+  /**
+   * The time to live in milliseconds that remained when the entry was read; at least 1. Absent if the key is permanent.
+   */
+  readonly ttlMs?: number;
 }
 
 /** Options that most calls accept. */
@@ -135,7 +139,7 @@ export interface WriteOptions extends CallOptions {
   previous?: boolean;
 }
 
-/** The option for writes that make a key expire. */
+/** The options for writes that make a key expire. */
 export interface TtlOptions {
   /**
    * The time to live in milliseconds; an integer of at least 1. It counts real time, including the time during which
@@ -144,6 +148,11 @@ export interface TtlOptions {
    * Each shard expires its own keys, so keys that one transaction gave the same TTL may expire some milliseconds apart.
    */
   ttlMs?: number | undefined;
+  /**
+   * Keeps the key's expiry time, if it has one. `ttlMs` then applies only to a key that is new or permanent. The node
+   * must read the old entry, so this is slower than a plain write.
+   */
+  keepTtl?: boolean | undefined;
 }
 
 /**
@@ -168,13 +177,16 @@ export interface WatchOptions extends CallOptions, Pick<ScanOptions, 'prefix' | 
 /**
  * An event of a watch.
  *
- * - `put`: the key was written. `value` is the whole new value, also after an append or increment.
+ * - `put`: the key was written. `value` is the whole new value, also after an append or increment. `ttlMs` is the
+ *   time to live that the key had just after the write, or for an initial key, when it was read.
  * - `delete`: the key was deleted or has expired.
  * - `ready`: all existing keys have been sent. Only with `initial`.
  * - `reset`: changes were missed. Discard your copy of the keys; they are all sent again. Only with `initial`.
+ *
+ * `touch` changes neither the value nor the revision, and causes no event.
  */
 export type Change<K, V> =
-  | { readonly type: 'put'; readonly key: K; readonly value: V; readonly revision: number }
+  | { readonly type: 'put'; readonly key: K; readonly value: V; readonly revision: number; readonly ttlMs?: number }
   | { readonly type: 'delete'; readonly key: K; readonly revision: number }
   | { readonly type: 'reset' }
   | { readonly type: 'ready' };
@@ -261,7 +273,7 @@ export type Operation =
   | ({ put: Bytes; value: Bytes } & TtlOptions)
   | { append: Bytes; value: Bytes }
   | { delete: Bytes }
-  | ({ increment: Bytes; by: number } & TtlOptions);
+  | ({ increment: Bytes; by: number } & Pick<TtlOptions, 'ttlMs'>);
 
 /** The result of `put` or `delete`. */
 export interface WriteResult<T> {
@@ -271,13 +283,28 @@ export interface WriteResult<T> {
   readonly previous?: T | undefined;
 }
 
+/** The result of one {@link Operation} of `transact`. It is empty for a put. */
+export interface OperationResult {
+  /** For a delete: whether the key existed. */
+  readonly deleted?: boolean;
+  /** For an increment: the new value. */
+  readonly value?: number;
+  /** For an append: the new length of the value in bytes. */
+  readonly length?: number;
+}
+
 /**
- * The result of `compareAndSwap` or `transact`. A failed condition is not an error: `ok` is false, nothing was written,
- * and `failed` lists each failed condition with its `index` in `when` and the key's `current` entry.
+ * The result of `transact`. `results` has one element per operation, in order.
+ *
+ * A failed condition is not an error: `ok` is false, nothing was written, and `failed` lists each failed condition with
+ * its `index` in `when` and the key's `current` entry.
  */
 export type TransactionResult<T> =
-  | { ok: true; revision: number }
+  | { ok: true; revision: number; results: readonly OperationResult[] }
   | { ok: false; failed: readonly { index: number; current: T | undefined }[] };
+
+/** The result of `compareAndSwap`: a {@link TransactionResult} without `results`. */
+export type SwapResult<T> = { ok: true; revision: number } | Extract<TransactionResult<T>, { ok: false }>;
 
 /**
  * A replicated, ordered key-value store.
@@ -391,6 +418,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * Stores `value` under `key`, replacing any existing value.
    *
    * @param options.ttlMs - The time to live in milliseconds. If omitted, the key does not expire, even if it had a TTL.
+   * @param options.keepTtl - Keeps an existing TTL instead.
    * @param options.previous - Also returns the replaced entry.
    * @returns The revision of this write.
    * @throws {@link EraftError} `ERAFT_VALUE_TOO_LARGE` if the value exceeds 1 MiB.
@@ -427,7 +455,11 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { value } = await kv.increment('visits');
    */
-  increment(key: Bytes, by?: number, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }>;
+  increment(
+    key: Bytes,
+    by?: number,
+    options?: CallOptions & Pick<TtlOptions, 'ttlMs'>,
+  ): Promise<{ revision: number; value: number }>;
   /**
    * Deletes `key`. Deleting a key that does not exist is not an error.
    *
@@ -463,12 +495,13 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *
    * @param when - The key, and its expected `revision`, `value` or existence.
    * @param options.ttlMs - The time to live in milliseconds. If omitted, the key does not expire.
+   * @param options.keepTtl - Keeps an existing TTL instead.
    * @returns `ok: true` with the revision of the write, or `ok: false` with the current entry in `failed`.
    * @example
    * const result = await kv.compareAndSwap({ key: 'owner', exists: false }, 'me');
    * if (!result.ok) console.log('owned by', result.failed[0]?.current?.value);
    */
-  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<T>>;
+  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<SwapResult<T>>;
   /**
    * Applies all operations atomically if all conditions hold, and otherwise applies none. The keys may be in different
    * shards; such a transaction takes longer, and needs all of its shards to be available.
@@ -485,7 +518,8 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @param operations - The writes. Together with the conditions, they must fit in one batch of 16,384 commands and 2
    *   MiB.
    * @param options.when - The conditions. Default: none.
-   * @returns `ok: true` with the revision of the transaction, or `ok: false` with the failed conditions.
+   * @returns `ok: true` with the revision of the transaction and the result of each operation, or `ok: false` with the
+   *   failed conditions.
    * @throws {@link EraftError} `ERAFT_BATCH_TOO_LARGE` if the transaction exceeds those limits, or `ERAFT_NOT_A_NUMBER`
    *   or `ERAFT_OUT_OF_RANGE` if an increment or append fails. Nothing is written in these cases.
    * @example

@@ -1,7 +1,7 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
 import { assertBytes, type Bytes } from '../base/bytes.js';
-import { COMMAND } from '../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
 
@@ -15,17 +15,17 @@ const TTL_HINT = 'to make a key expire, pass ttlMs (in milliseconds) to put, inc
 export const CALL_OPTION_NAMES = ['signal', 'timeoutMs'];
 export const READ_OPTION_NAMES = ['consistency', 'minRevision', ...CALL_OPTION_NAMES];
 const WRITE_OPTION_NAMES = {
-  put: ['ttlMs', 'previous', ...CALL_OPTION_NAMES],
+  put: ['ttlMs', 'keepTtl', 'previous', ...CALL_OPTION_NAMES],
   delete: ['previous', ...CALL_OPTION_NAMES],
   append: CALL_OPTION_NAMES,
   increment: ['ttlMs', ...CALL_OPTION_NAMES],
   touch: CALL_OPTION_NAMES,
-  compareAndSwap: ['ttlMs', ...CALL_OPTION_NAMES],
+  compareAndSwap: ['ttlMs', 'keepTtl', ...CALL_OPTION_NAMES],
   transact: ['when', ...CALL_OPTION_NAMES],
 };
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
 const OPERATION_FIELDS = [
-  ['put', 'value', 'ttlMs'],
+  ['put', 'value', 'ttlMs', 'keepTtl'],
   ['append', 'value'],
   ['delete'],
   ['increment', 'by', 'ttlMs'],
@@ -62,6 +62,11 @@ export function validateTtl(options: TtlOptions | undefined): number {
   if (options?.ttlMs === undefined) return 0;
   validateInteger(options.ttlMs, 'ttlMs', /* min */ 1);
   return options.ttlMs;
+}
+
+/** Returns the command flags for the validated `keepTtl` option. */
+export function ttlFlags(options: TtlOptions | undefined): number {
+  return validateFlag(options?.keepTtl, 'keepTtl') ? COMMAND_FLAG.keepTtl : 0;
 }
 
 /** Returns the validated timeout, or `defaultMs` if it is absent. */
@@ -161,7 +166,8 @@ export function operationCommand(operation: Operation): Command {
   if (fields === undefined || fieldsOfSecondKind !== undefined)
     throw new TypeError('an operation must have exactly one of put, append, delete and increment');
   validateOptionNames(fields[0], operation, fields);
-  if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation));
+  if ('put' in operation)
+    return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation), ttlFlags(operation));
   if ('append' in operation) return commandWithValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     assertBytes(operation.delete, 'key');
@@ -178,10 +184,10 @@ export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command
   return createCommand(COMMAND.increment, key, ttl, by);
 }
 
-function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0): Command {
+function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0, flags = 0): Command {
   assertBytes(key, 'key');
   assertBytes(value, 'value');
-  return createCommand(kind, key, value, number);
+  return createCommand(kind, key, value, number, flags);
 }
 
 /** Creates the header command that precedes a transaction's conditions and operations. */

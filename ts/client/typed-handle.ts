@@ -25,6 +25,7 @@ import type {
   ScanOptions,
   Snapshot,
   SnapshotOptions,
+  SwapResult,
   TransactionResult,
   TtlOptions,
   Watch,
@@ -45,6 +46,7 @@ import {
   type ReadMode,
   resolveReadMode,
   transactCommand,
+  ttlFlags,
   validateFlag,
   validateInteger,
   validateOptionNames,
@@ -67,8 +69,9 @@ import {
   PREVIOUS_DECODER,
   REVISION_ONLY_DECODER,
   type ResultDecoder,
+  SWAP_DECODER,
   TOUCH_DECODER,
-  TRANSACT_DECODER,
+  transactDecoderFor,
   WriteCall,
 } from './writes/call.js';
 import { RangeDeletion } from './writes/range-deletion.js';
@@ -283,19 +286,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     });
   }
 
-  compareAndSwap(
-    when: Condition,
-    value: Bytes,
-    options?: CallOptions & TtlOptions,
-  ): Promise<TransactionResult<Entry<K, V>>> {
+  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<SwapResult<Entry<K, V>>> {
     return this.#runTraced('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
-      const put = createCommand(COMMAND.put, condition.key, value, validateTtl(options));
+      const put = createCommand(COMMAND.put, condition.key, value, validateTtl(options), ttlFlags(options));
       const resultKeys = [this.#codec.fromCallerKey(condition.key)];
       const commands = [transactCommand(/* partCount */ 2), condition, put];
-      this.#write(resolve, reject, TRANSACT_DECODER, resultKeys, commands, options);
+      this.#write(resolve, reject, SWAP_DECODER, resultKeys, commands, options);
     });
   }
 
@@ -315,7 +314,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       // The transaction header stores the count in 16 bits. Clamping is safe, because a larger transaction is rejected
       // for having too many commands.
       const commands = [transactCommand(Math.min(parts.length, 0xffff)), ...parts];
-      this.#write(resolve, reject, TRANSACT_DECODER, resultKeys, commands, options);
+      this.#write(resolve, reject, transactDecoderFor(parts.slice(conditions.length)), resultKeys, commands, options);
     });
   }
 
@@ -340,10 +339,11 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     key: Bytes,
     value: Bytes,
     ttlMs: number,
-    options: WriteOptions | undefined,
+    options: (WriteOptions & TtlOptions) | undefined,
   ): void {
     const returnsPrevious = validateFlag(options?.previous, 'previous');
-    const command = createCommand(kind, key, value, ttlMs, returnsPrevious ? COMMAND_FLAG.previous : 0);
+    const flags = ttlFlags(options) | (returnsPrevious ? COMMAND_FLAG.previous : 0);
+    const command = createCommand(kind, key, value, ttlMs, flags);
     // The decoder converts the node's response into the call's result.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);

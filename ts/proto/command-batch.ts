@@ -58,6 +58,7 @@ export const COMMAND_FLAG = {
   ifUnchanged: 8,
   aclScoped: 16,
   crossShard: 32,
+  keepTtl: 64,
 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 

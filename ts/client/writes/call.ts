@@ -6,7 +6,8 @@ import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call, type PendingCalls } from '../call.js';
 import type { Codec } from '../codec.js';
-import type { Entry, TransactionResult, WriteResult } from '../key-value.js';
+import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
+import type { Command } from '../options.js';
 import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
@@ -226,9 +227,9 @@ export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
   };
 }
 
-export const TRANSACT_DECODER: ResultDecoder = {
+export const SWAP_DECODER = {
   returnsOnlyRevision: false,
-  decode(call, result, revision): TransactionResult<unknown> {
+  decode(call, result, revision): SwapResult<unknown> {
     if (result.commandStatus !== COMMAND_STATUS.conditionFailed) {
       assertCommandOk(result, 'transaction');
       return { ok: true, revision };
@@ -253,7 +254,18 @@ export const TRANSACT_DECODER: ResultDecoder = {
     if (isOmitted) throw new EntriesOmittedError();
     return { ok: false, failed };
   },
-};
+} satisfies ResultDecoder;
+
+export function transactDecoderFor(operations: readonly Command[]): ResultDecoder {
+  const kinds = operations.map(({ kind }) => kind);
+  return {
+    returnsOnlyRevision: false,
+    decode(call, result, revision): TransactionResult<unknown> {
+      const outcome = SWAP_DECODER.decode(call, result, revision);
+      return outcome.ok ? { ok: true, revision, results: kinds.map((): OperationResult => ({})) } : outcome;
+    },
+  };
+}
 
 /**
  * Settles the calls of an applied batch. They have consecutive revisions.
