@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client.js';
 import { type ServeOptions, Store } from '../../ts/index.js';
+import { ReplicatedStateMachine } from '../../ts/state-machine/replicated-state-machine.js';
 import { issueNodeCert } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
@@ -38,14 +39,16 @@ storeTest(
   },
 );
 
-storeTest('serve() judges a public address by the options with which the node was opened', async (_, dir) => {
-  // The node ignores inherited options, so they must not permit the address either.
-  const inherited = { auth: true, tls: await issueNodeCert(1) };
-  await using store = await Store.open(Object.assign(Object.create(inherited), { dir }));
-  await assert.rejects(store.serve({ listen: '0.0.0.0:0' }), { code: 'ERAFT_CONFIG', message: /insecure/ });
-  const exposed = { dir: join(dir, 'other'), id: 1, peers: { 1: '192.0.2.1:2471' } };
-  const opening = Store.open(Object.assign(Object.create(inherited), exposed));
-  await assert.rejects(opening, { code: 'ERAFT_CONFIG', message: /insecure/ });
+storeTest('a node does not open with inherited options, whose protection it would lack', async (_, dir) => {
+  const exposed = { dir, id: 1, peers: { 1: '192.0.2.1:2471' } };
+  for (const options of [
+    Object.assign(Object.create({ auth: true }), { dir }),
+    Object.assign(Object.create({ tls: await issueNodeCert(1) }), exposed),
+    Object.defineProperty({ dir }, 'auth', { value: true }),
+  ]) {
+    await assert.rejects(Store.open(options), { code: 'ERAFT_CONFIG', message: /inherited/ });
+    await assert.rejects(ReplicatedStateMachine.open(options), { code: 'ERAFT_CONFIG', message: /inherited/ });
+  }
 });
 
 storeTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {

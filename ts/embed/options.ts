@@ -1,7 +1,7 @@
 // The options of an embedded node, which Store and ReplicatedStateMachine share.
 
 import { EraftError } from '../base/errors.js';
-import { assertKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions, assertSetting } from '../base/known-options.js';
 import type { NodeLabels } from '../base/labels.js';
 import type { Logger } from '../base/logger.js';
 import { safeLogger } from '../base/user-callbacks.js';
@@ -142,8 +142,10 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
     throw new TypeError(`${apiName} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
     throw new TypeError('dir must be the path of the data directory');
+  const names = [...KNOWN_OPTIONS[''], ...extraOptionNames];
+  assertOwnOptions(apiName, options, names);
   // The third argument is the section of `KNOWN_OPTIONS` to check against.
-  assertKnownOptions(apiName, options, '', { ...KNOWN_OPTIONS, '': [...KNOWN_OPTIONS[''], ...extraOptionNames] });
+  assertKnownOptions(apiName, options, '', { ...KNOWN_OPTIONS, '': names });
   assertKnownOptions(apiName, options.storage, 'storage', KNOWN_OPTIONS);
   validateTuning(options.storage ?? {});
   assertKnownOptions(apiName, options.limits, 'limits', KNOWN_OPTIONS);
@@ -159,6 +161,17 @@ export function validateNodeOptions(apiName: string, options: NodeOptions, extra
   // `'nodes'` says who connects to the address. Rejects a non-loopback address that is not protected, unless `insecure`
   // is set.
   if (listen) validateExposure(listen, 'nodes', options);
+}
+
+/** The node receives a copy of the options. It would run unprotected if copying dropped `tls` or `auth`. */
+function assertOwnOptions(apiName: string, options: NodeOptions, names: readonly string[]): void {
+  const copiedNames = Object.keys(options);
+  for (const name of names) {
+    assertSetting(
+      copiedNames.includes(name) || Reflect.get(options, name) === undefined,
+      `the option '${name}' for ${apiName} is inherited or not enumerable. Pass the options as a plain object`,
+    );
+  }
 }
 
 /** Returns whether the node listens for peers. A node that joins a cluster has `listen`. */

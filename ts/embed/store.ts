@@ -418,10 +418,7 @@ async function openHost({ thread, ...options }: StoreOptions, environment: Store
  * @throws TypeError for mistakes that the types would catch; EraftError ERAFT_CONFIG for invalid values.
  */
 function resolveStoreOptions(options: StoreOptions): StoreOptions {
-  // The node ignores inherited options, so the options must also be valid without them. An inherited `tls` would
-  // otherwise permit a public address.
-  for (const candidate of [options, { ...options }])
-    validateNodeOptions('Store.open', candidate, ['shared', 'thread', 'readLeaseMs']);
+  validateNodeOptions('Store.open', options, ['shared', 'thread', 'readLeaseMs']);
   validateReadLeaseOption(options.readLeaseMs);
   if (![undefined, 'worker', 'caller'].includes(options.thread))
     throw new TypeError("thread must be 'worker' or 'caller'");
