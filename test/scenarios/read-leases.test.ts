@@ -314,7 +314,7 @@ test('writes do not wait for the lease of a member that was removed', async () =
   assert.ok(cluster.write() < PROMPT_MS);
 });
 
-test('a sole voter does not return an old value after a learner has returned the new one', async () => {
+test('a sole voter does not return an old value after a learner has returned the new one, even once it is removed', async () => {
   await using cluster = await LeaseCluster.open();
   cluster.change({ type: 'voters', count: 1 });
   for (const id of [SUCCESSOR, FOLLOWER]) cluster.change({ type: 'remove', id, force: true });
@@ -323,9 +323,17 @@ test('a sole voter does not return an old value after a learner has returned the
   assert.deepEqual(cluster.replica(voter).latestConf.allVoters, [voter]);
   const read = (id: number) => cluster.kvNode(id).service.cachedReads.tryRead(KEY, /* isLinearizable */ true);
   cluster.acquire(LEARNER);
-  pauseApply(cluster, voter, cluster.replica(voter).groupId);
+  const resumeApply = pauseApply(cluster, voter, cluster.replica(voter).groupId);
   cluster.client.send(voter, putFrame([{ key: KEY, value: 'new' }]));
   cluster.run(200);
   assert.deepEqual(read(LEARNER), new TextEncoder().encode('new'));
   assert.equal(read(voter), null);
+
+  cluster.client.send(voter, membersFrame({ type: 'remove', id: LEARNER, force: true }));
+  cluster.run(200);
+  assert.equal(cluster.replica(voter).conf.members.size, 1);
+  assert.equal(read(voter), null);
+  resumeApply();
+  cluster.run(200);
+  assert.deepEqual(read(voter), new TextEncoder().encode('new'));
 });
