@@ -37,6 +37,7 @@ const GROUPS = {
       'scenarios/shards/cross-shard-snapshot-sharing',
       'scenarios/shards/snapshots-beside-transactions',
       'scenarios/shards/lock-contention',
+      'scenarios/shards/operation-results',
       'scenarios/shards/partial-availability',
     ],
     ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network', 'scenarios/store-maintenance'],

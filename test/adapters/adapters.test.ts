@@ -156,6 +156,9 @@ storeTest('unstorage: items, expiry and change events work across two shards and
     await set();
     for (const event of ['update', 'remove']) assert.deepEqual((await changeEvents.next()).value, [event, 'far:k']);
   }
+  await local.setItem('k', 1, { ttl: 3_600 });
+  assert.equal(Math.ceil(((await local.getMeta('k')).ttl ?? 0) / 3_600), 1);
+  await local.removeItem('k');
   await Promise.all([local.dispose(), remote.dispose()]);
   await store.put('still', 'open');
 });

@@ -102,7 +102,7 @@ test('a failed condition resolves with ok: false and the current entry', async (
     { ok: false, failed: [{ index: 0, current: { key: 'k', value: 'old', revision: 2 } }] },
     { ok: true, revision: 4 },
     { ok: false, failed: [{ index: 0, current: { key: 'k', value: 'new', revision: 4 } }] },
-    { ok: true, revision: 6 },
+    { ok: true, revision: 6, results: [{}, { value: 2 }, { length: 2 }, { deleted: true }] },
     {
       ok: false,
       failed: [

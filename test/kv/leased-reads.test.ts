@@ -134,3 +134,21 @@ test('beside 500 writes per second to 1,000 keys, 99 % of the reads on a followe
   assert.ok([...client.responses.values()].every(({ kind }) => kind !== 'error'));
   assert.ok(forwarded <= count / 100, `${forwarded} of ${count} reads were forwarded`);
 });
+
+test('a holder that received the last entry late returns the TTL by the clock of the leader', async () => {
+  await using sim = await startCluster(43);
+  const { leader, follower, client, read, messagesOf } = acquireLeases(sim);
+  client.call(leader, encodeSingleCommand(META_GROUP, COMMAND.touch, 'a', { number: 60_000 }));
+  await sim.crash(follower);
+  sim.run(3_000);
+  await sim.start(follower);
+  for (let i = 0; i < 10; i++) {
+    read(follower, 'a');
+    sim.run(100);
+  }
+  const { forwarded } = messagesOf(() => {
+    const response = client.call(follower, readFrame(['a']));
+    assert.equal(response.kind === 'values' && Math.round((response.lastTtlMs ?? 0) / 1_000), 56);
+  });
+  assert.equal(forwarded, 0);
+});

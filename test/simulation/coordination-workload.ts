@@ -3,11 +3,12 @@
 // - WatchMatchesLog: for each key, a watcher receives a gapless run of the changes in the log, and eventually the last
 //   change.
 // - NoExpiredRead: a read never returns a key that had expired by the log time of an earlier, completed write.
+// - TtlVisible: an entry has no `ttlMs` only if the log has made that revision of its key permanent.
 // - LockExclusive: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 //
 // ttl-time.ts compares the clock that decides expiry, which is called log time here, with real time.
 import type { ChangeBatch, Lock } from '../../ts/client/key-value.js';
-import { COMMAND } from '../../ts/proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG } from '../../ts/proto/command-batch.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
@@ -80,7 +81,12 @@ export class CoordinationWorkload {
    * The completed reads. Each read follows a write to the neighboring key, so the log time of that write is a lower
    * bound for the time of the read.
    */
-  readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
+  readonly #reads: {
+    readonly key: string;
+    readonly foundRevision: number;
+    readonly neighborRevision: number;
+    readonly hasTtl: boolean;
+  }[] = [];
   /** The completed writes to the neighboring keys. */
   readonly #timedWrites: TimedWrite[] = [];
   /** Kept because a node may be removed from the cluster. */
@@ -160,6 +166,7 @@ export class CoordinationWorkload {
     const prng = this.#prng;
     const key = prng.pick(KEYS);
     const ttlMs = 1 + prng.below(TTL_MS_MAX);
+    const keepTtl = ttlMs % 2 === 0;
     // `placementEveryMs` is the mean time between shard splits and moves, or 0 for a single shard.
     const isSharded = this.#deps.options.placementEveryMs > 0;
     if (isSharded && prng.chance(0.25))
@@ -172,7 +179,11 @@ export class CoordinationWorkload {
     else if (prng.chance(0.2))
       await store.touch(key, prng.chance(0.8) ? ttlMs : null); // null removes the TTL
     else if (prng.chance(0.6))
-      await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
+      await store.put(
+        key,
+        `${prng.below(1e6)}`,
+        prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]), keepTtl } : { keepTtl },
+      );
     const { now, nodes } = this.#deps;
     const call = { key: key + NEIGHBOR_SUFFIX, calledAt: now(), jumpsBeforeCall: this.clockJumps };
     for (const { wallClock } of nodes()) this.#wallClocks.add(wallClock);
@@ -186,7 +197,8 @@ export class CoordinationWorkload {
     if (this.#timedWrites.length === WRITES_BEFORE_BURST)
       await Promise.all(BURST_KEYS.map((burstKey) => store.put(burstKey, '', { ttlMs })));
     const entry = await store.getEntry(key);
-    if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
+    if (entry !== undefined)
+      this.#reads.push({ key, foundRevision: entry.revision, neighborRevision, hasTtl: 'ttlMs' in entry });
   }
 
   async #lock(store: Store, holdLock: () => Promise<void>): Promise<void> {
@@ -242,7 +254,7 @@ export class CoordinationWorkload {
     const log = this.#deps.appliedCommands();
     checkTtlTime(this.#timedWrites, log, this.#deps.options.drift, [...this.#wallClocks]);
     const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(log);
-    for (const { key, foundRevision, neighborRevision } of this.#reads) {
+    for (const { key, foundRevision, neighborRevision, hasTtl } of this.#reads) {
       const [time = 0, expiresAt = 0] = [
         putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`),
         expiryTimes.get(`${key} ${foundRevision}`),
@@ -252,6 +264,8 @@ export class CoordinationWorkload {
           'NoExpiredRead',
           `${key} (revision ${foundRevision}) expired at ${expiresAt}, but was read after log time ${time}`,
         );
+      if (!hasTtl && expiresAt !== Number.POSITIVE_INFINITY)
+        throw new Violation('TtlVisible', `${key} (revision ${foundRevision}) expires at ${expiresAt}, but had no TTL`);
     }
     for (const [key, received] of this.#allWatches.flatMap((watch) => [...watch])) {
       const logged = changesByKey.get(key) ?? '';
@@ -286,11 +300,14 @@ function replayLog(log: readonly AppliedCommand[]) {
   const liveKeys = new Map<string, { readonly revision: number; readonly expiresAt: number }>();
   // A cross-shard transaction may log a key's write in another group. Sorting by revision restores the order of each
   // key's writes.
-  for (const { kind, key: bytes, value, number, revision, time } of log.toSorted((a, b) => a.revision - b.revision)) {
+  for (const command of log.toSorted((a, b) => a.revision - b.revision)) {
+    const { kind, flags, key: bytes, value, number, revision, time } = command;
     const key = Buffer.from(bytes).toString();
     const existing = liveKeys.get(key);
     const setExpiry = (putRevision: number): void => {
-      const expiresAt = number === 0 ? Number.POSITIVE_INFINITY : time + number;
+      const requested = number === 0 ? Number.POSITIVE_INFINITY : time + number;
+      const old = existing?.expiresAt ?? 0;
+      const expiresAt = (flags & COMMAND_FLAG.keepTtl) !== 0 && Number.isFinite(old) && old > time ? old : requested;
       liveKeys.set(key, { revision: putRevision, expiresAt });
       expiryTimes.set(`${key} ${putRevision}`, Math.max(expiresAt, expiryTimes.get(`${key} ${putRevision}`) ?? 0));
     };

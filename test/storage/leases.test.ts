@@ -4,7 +4,7 @@ import { type TestContext, test } from 'node:test';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
-import { encodeLockRequests } from '../../ts/proto/txn.js';
+import { encodeLockRequests, WANTS } from '../../ts/proto/txn.js';
 import { attachStorage, CACHED_READ, LEASED_READ, type Storage } from '../../ts/storage/index.js';
 import { commandBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../support/storage.js';
 
@@ -81,7 +81,7 @@ test('an unapplied entry blocks all keys if it precedes the lease or does not na
 test('a key that a transaction has locked is not read', async (t) => {
   const driver = await open(t);
   driver.storage.leases.start(GROUP, FOREVER, 0);
-  const lockRequests = encodeLockRequests(['a'], /* needsValue */ () => false);
+  const lockRequests = encodeLockRequests(['a'], () => WANTS.nothing);
   await driver.writeAndApply(commandBatch(COMMAND.prepare, 'a', lockRequests, /* coordinator */ 2));
   assert.deepEqual(read(driver.storage, 'a', 'b'), ['miss', '1']);
 });

@@ -58,6 +58,10 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
     hasItem: async (key) => (await lazyStore.open()).has(prefix + key),
     getItem: async (key) => (await get(key))?.toString() ?? null,
     getItemRaw: get,
+    async getMeta(key) {
+      const ttlMs = (await (await lazyStore.open()).getEntry(prefix + key))?.ttlMs;
+      return ttlMs === undefined ? {} : { ttl: Math.ceil(ttlMs / 1_000) };
+    },
     setItem: set,
     setItemRaw: set,
     async removeItem(key) {

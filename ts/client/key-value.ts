@@ -178,7 +178,7 @@ export interface WatchOptions extends CallOptions, Pick<ScanOptions, 'prefix' | 
  * An event of a watch.
  *
  * - `put`: the key was written. `value` is the whole new value, also after an append or increment. `ttlMs` is the
- *   time to live that the key had just after the write, or for an initial key, when it was read.
+ *   time that remained of this write's TTL when the node sent the event, at least 1; absent for a permanent key.
  * - `delete`: the key was deleted or has expired.
  * - `ready`: all existing keys have been sent. Only with `initial`.
  * - `reset`: changes were missed. Discard your copy of the keys; they are all sent again. Only with `initial`.
@@ -285,7 +285,10 @@ export interface WriteResult<T> {
 
 /** The result of one {@link Operation} of `transact`. It is empty for a put. */
 export interface OperationResult {
-  /** For a delete: whether the key existed. */
+  /**
+   * For a delete: whether the key existed. Absent once the transaction has deleted more than 64 MiB of values in one
+   * shard; further keys are deleted without being read.
+   */
   readonly deleted?: boolean;
   /** For an increment: the new value. */
   readonly value?: number;

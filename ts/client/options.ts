@@ -168,20 +168,22 @@ export function operationCommand(operation: Operation): Command {
   validateOptionNames(fields[0], operation, fields);
   if ('put' in operation)
     return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation), ttlFlags(operation));
-  if ('append' in operation) return commandWithValue(COMMAND.append, operation.append, operation.value);
+  const { returnResult } = COMMAND_FLAG;
+  if ('append' in operation)
+    return commandWithValue(COMMAND.append, operation.append, operation.value, 0, returnResult);
   if ('delete' in operation) {
     assertBytes(operation.delete, 'key');
-    return createCommand(COMMAND.delete, operation.delete);
+    return createCommand(COMMAND.delete, operation.delete, EMPTY, 0, returnResult);
   }
   assertBytes(operation.increment, 'key');
   validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
-  return incrementCommand(operation.increment, operation.by, validateTtl(operation));
+  return incrementCommand(operation.increment, operation.by, validateTtl(operation), returnResult);
 }
 
-export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {
+export function incrementCommand(key: Bytes, by: number, ttlMs: number, flags = 0): Command {
   // The command's `number` field holds the amount, so the TTL is sent in its `value` field, as a 64-bit integer.
   const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
-  return createCommand(COMMAND.increment, key, ttl, by);
+  return createCommand(COMMAND.increment, key, ttl, by, flags);
 }
 
 function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0, flags = 0): Command {

@@ -66,6 +66,7 @@ import {
   APPEND_DECODER,
   deleteRangeDecoderFor,
   INCREMENT_DECODER,
+  KEEP_TTL_DECODER,
   PREVIOUS_DECODER,
   REVISION_ONLY_DECODER,
   type ResultDecoder,
@@ -347,6 +348,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     // The decoder converts the node's response into the call's result.
     if (returnsPrevious)
       this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
+    else if (options?.keepTtl) this.#write(resolve, reject, KEEP_TTL_DECODER, NO_RESULT_KEYS, [command], options);
     else this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, [command], options);
   }
 

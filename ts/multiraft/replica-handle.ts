@@ -101,7 +101,7 @@ export interface ReplicaHandle extends ReplicaView {
    */
   applyNow(): void;
   /** This replica's read lease. The service calls `request` for each linearizable read, which is cheap. */
-  readonly lease: { readonly isHeld: boolean; request(): void };
+  readonly lease: { readonly isHeld: boolean; readonly leaderLogTime: number; request(): void };
   /** Requests a turn for this replica. */
   schedule(): void;
 

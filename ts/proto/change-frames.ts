@@ -16,6 +16,9 @@ import { malformed, readU64, TableReader } from './table-reader.js';
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
 const CHANGE_HEADER_BYTES = 24;
+/** A flag in a change's kind: a TTL follows the value. */
+const HAS_TTL = 0x80;
+const TTL_BYTES = 8;
 const CLUSTER_ID_DIGITS = 32;
 
 /** A position in the change log of one group. */
@@ -111,7 +114,8 @@ export class ChangeReader {
   /** The offsets in the body of the current change's key and value. The key ends at `valueStart`. */
   keyStart = 0;
   valueStart = 0;
-  valueEnd: number;
+  valueEnd = 0;
+  #changeEnd: number;
   readonly #body: Uint8Array;
   readonly #pageEnd: number;
   #headerStart = 0;
@@ -123,23 +127,30 @@ export class ChangeReader {
     this.endPosition = table.u64(1);
     this.nextUnsentKey = readKey(table, 2);
     const { start, count } = table.vector(3, 1);
-    this.valueEnd = start;
+    this.#changeEnd = start;
     this.#pageEnd = start + count;
   }
 
   next(): boolean {
-    if (this.valueEnd === this.#pageEnd) return false;
-    this.#headerStart = this.valueEnd;
+    if (this.#changeEnd === this.#pageEnd) return false;
+    this.#headerStart = this.#changeEnd;
     this.keyStart = this.#headerStart + CHANGE_HEADER_BYTES;
     if (this.keyStart > this.#pageEnd) throw malformed('truncated change header');
     this.valueStart = this.keyStart + u16At(this.#body, this.#headerStart + 2);
     this.valueEnd = this.valueStart + u32At(this.#body, this.#headerStart + 4);
-    if (this.valueEnd > this.#pageEnd) throw malformed('a change extends past the end of its page');
+    const hasTtl = ((this.#body[this.#headerStart] ?? 0) & HAS_TTL) !== 0;
+    this.#changeEnd = this.valueEnd + (hasTtl ? TTL_BYTES : 0);
+    if (this.#changeEnd > this.#pageEnd) throw malformed('a change extends past the end of its page');
     return true;
   }
 
   get kind(): number {
-    return this.#body[this.#headerStart] ?? 0;
+    return (this.#body[this.#headerStart] ?? 0) & ~HAS_TTL;
+  }
+
+  /** The remaining time to live, for a put of a key that has one. */
+  get ttlMs(): number | undefined {
+    return this.#changeEnd === this.valueEnd ? undefined : readU64(this.#body, this.valueEnd);
   }
 
   /** 0 for an ordinary write, and 1 for expiry. Other values identify the Redis command that made the change. */

@@ -54,6 +54,7 @@ export const COMMAND = {
 export const COMMAND_FLAG = {
   previous: 1,
   fromEnd: 2,
+  returnResult: 2,
   resp3: 4,
   ifUnchanged: 8,
   aclScoped: 16,

@@ -1,6 +1,6 @@
 // Reads the entries of a ReadResult or a ScanPage in one pass. An entry is a key with its value and revision. Each has
 // a header, `| value length u32 | key length and flags u32 | revision u64 |`, and the keys and values follow each other
-// in a separate data vector.
+// in a separate data vector. If a key has a TTL, it follows the value as a u64.
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { u32At } from './integers.js';
@@ -10,7 +10,28 @@ import { malformed, readU64, type Span, type TableReader } from './table-reader.
 const ENTRY_BYTES = 16;
 const PRESENT = 0x8000_0000;
 const VALUE_OMITTED = 0x4000_0000;
-const KEY_LENGTH_MASK = 0x3fff_ffff;
+const HAS_TTL = 0x2000_0000;
+const KEY_LENGTH_MASK = 0x1fff_ffff;
+const TTL_BYTES = 8;
+
+/** Returns the size of an entry in the data vector. */
+function dataBytesOf(keyLengthAndFlags: number, valueBytes: number): number {
+  const bytes = (keyLengthAndFlags & KEY_LENGTH_MASK) + ((keyLengthAndFlags & HAS_TTL) === 0 ? 0 : TTL_BYTES);
+  return (keyLengthAndFlags & VALUE_OMITTED) === 0 ? bytes + valueBytes : bytes;
+}
+
+/** Locates the TTLs in a response from the local storage engine, without validating its entries. */
+export function ttlOffsetsOfEntries(table: TableReader, slot: number): number[] {
+  const offsets: number[] = [];
+  const { start, count } = table.vector(slot, ENTRY_BYTES);
+  let dataEnd = table.vector(slot + 1, 1).start;
+  for (let offset = start; offset < start + count * ENTRY_BYTES; offset += ENTRY_BYTES) {
+    const keyLengthAndFlags = u32At(table.bytes, offset + 4);
+    dataEnd += dataBytesOf(keyLengthAndFlags, u32At(table.bytes, offset));
+    if ((keyLengthAndFlags & HAS_TTL) !== 0) offsets.push(dataEnd - TTL_BYTES);
+  }
+  return offsets;
+}
 
 /**
  * A cursor over entries, which the constructor validates. Call `next()` before reading the fields of an entry. Returned
@@ -58,10 +79,10 @@ export class EntryReader {
         throw malformed('an absent entry has flags or a nonzero length');
       if (hasKeys ? !present || keyBytes === 0 || (keyLengthAndFlags & VALUE_OMITTED) !== 0 : keyBytes !== 0)
         throw malformed('invalid entry header');
-      if ((keyLengthAndFlags & VALUE_OMITTED) === 0) bytes += valueBytes;
-      else this.hasOmittedValues = true;
-      bytes += keyBytes;
-      // Throws if the revision is not a safe integer.
+      if ((keyLengthAndFlags & VALUE_OMITTED) !== 0) this.hasOmittedValues = true;
+      bytes += dataBytesOf(keyLengthAndFlags, valueBytes);
+      // These reads throw if the TTL or the revision is not a safe integer.
+      if ((keyLengthAndFlags & HAS_TTL) !== 0) readU64(body, this.#dataOffset + bytes - TTL_BYTES);
       readU64(body, offset + 8);
     }
     if (bytes !== dataBytes) throw malformed('the entry lengths do not match the data length');
@@ -74,7 +95,7 @@ export class EntryReader {
     this.#keyLengthAndFlags = u32At(this.#table.bytes, offset + 4);
     this.#valueBytes = u32At(this.#table.bytes, offset);
     this.#keyOffset = this.#dataOffset;
-    this.#dataOffset += this.keyBytes + (this.isValueOmitted ? 0 : this.#valueBytes);
+    this.#dataOffset += dataBytesOf(this.#keyLengthAndFlags, this.#valueBytes);
     this.#nextIndex++;
     return true;
   }
@@ -123,6 +144,12 @@ export class EntryReader {
 
   get revision(): number {
     return readU64(this.#table.bytes, this.#entries.start + (this.#nextIndex - 1) * ENTRY_BYTES + 8);
+  }
+
+  /** The remaining time to live, or undefined if the key is permanent. */
+  get ttlMs(): number | undefined {
+    if ((this.#keyLengthAndFlags & HAS_TTL) === 0) return undefined;
+    return readU64(this.#table.bytes, this.#dataOffset - TTL_BYTES);
   }
 
   copyKey(): OwnedBytes {

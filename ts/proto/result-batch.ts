@@ -149,6 +149,12 @@ export class ResultReader {
     return readI64(this.#table.bytes, this.#resultOffset + 16);
   }
 
+  /** For a successful transaction, the result of the `index`th of the operations that asked for one. */
+  operationResult(index: number): number | undefined {
+    if (this.isValueOmitted || 8 * (index + 1) > this.valueBytes) return undefined;
+    return readI64(this.#table.bytes, this.#dataOffset + 8 * index);
+  }
+
   /** Returns a copy of the entry's value, which is empty if the value was omitted. */
   copyValue(): OwnedBytes {
     return copySlice(this.#table.bytes, this.#dataOffset, this.isValueOmitted ? 0 : this.valueBytes);

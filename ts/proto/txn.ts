@@ -29,34 +29,41 @@ export const LOCK_PRIORITY_BYTES = 14;
  */
 export const DECIDE_FLAG_WOUND = 1;
 
+/** The bits that tell what a coordinator needs to know about a key that it locks. `value` includes revision and TTL. */
+export const WANTS = { nothing: 0, value: 1, existence: 2 } as const;
+
+function wantsOf(kind: number, flags: number): number {
+  if (kind !== COMMAND.put && kind !== COMMAND.delete) return WANTS.value;
+  if ((flags & (COMMAND_FLAG.previous | COMMAND_FLAG.keepTtl)) !== 0) return WANTS.value;
+  return (flags & COMMAND_FLAG.returnResult) !== 0 ? WANTS.existence : WANTS.nothing;
+}
+
 /**
- * Returns the keys of a batch. A key maps to true if any command needs its current value or revision, and to false if
- * it is only overwritten or deleted.
+ * Returns the keys of a batch, each with the `WANTS` bits of all commands that use it.
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, boolean> {
-  const keys = new KeyedMap<string, boolean>();
+export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, number> {
+  const keys = new KeyedMap<string, number>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
   for (const { kind, flags, key } of decodeCommands(body)) {
     if (key.length === 0) continue;
     const offset = key.byteOffset - body.byteOffset;
     const latin1Key = bytes.toString('latin1', offset, offset + key.length);
-    const isBlindWrite = (kind === COMMAND.put || kind === COMMAND.delete) && (flags & COMMAND_FLAG.previous) === 0;
-    if (!isBlindWrite || !keys.has(latin1Key)) keys.set(latin1Key, !isBlindWrite);
+    keys.set(latin1Key, (keys.get(latin1Key) ?? 0) | wantsOf(kind, flags));
   }
   return keys;
 }
 
 /**
- * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. Each key is encoded as `| needs
- * value u8 | length u16 | key |`.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. Each key is encoded as `| wants
+ * u8 | length u16 | key |`.
  */
-export function encodeLockRequests(keys: readonly string[], needsValue: (key: string) => boolean): Buffer {
+export function encodeLockRequests(keys: readonly string[], wants: (key: string) => number): Buffer {
   let text = '';
   for (const key of keys) {
     if (text.length > LOCK_REQUESTS_BYTES_MAX) break;
-    text += String.fromCharCode(needsValue(key) ? 1 : 0, key.length & 0xff, key.length >> 8) + key;
+    text += String.fromCharCode(wants(key), key.length & 0xff, key.length >> 8) + key;
   }
   return fromLatin1(text);
 }

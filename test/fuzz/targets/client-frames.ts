@@ -47,6 +47,7 @@ import {
   decodeTxnPayloadHeader,
   emptyWriteSet,
   encodeLockRequests,
+  WANTS,
 } from '../../../ts/proto/txn.js';
 import { decoder, type Target } from '../decoder.js';
 import { clientFrameDecoder, DIRECTORY_ID, HEX_ID, jsonInTable, jsonOf, KEY_A, KEY_M, KEY_Z } from './helpers.js';
@@ -115,7 +116,7 @@ export const CLIENT_FRAMES: Target = {
     samples: WRITES.map(frameBody),
     decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)]],
   },
-  'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => true)], decode: decodeLockRequests },
+  'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => WANTS.value)], decode: decodeLockRequests },
   'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
   'read-summary': { samples: [frameBody(encodeReadFrame([KEY_A]))], decode: decodeReadSummary },
   'read-keys': clientFrameDecoder(decodeReadKeys, encodeReadFrame, [KEY_A, KEY_M, Buffer.from(HEX_ID)]),

@@ -55,7 +55,7 @@ function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) =
   return results;
 }
 
-const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
+const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.ttlMs, e.copyKey(), e.copyValue()]);
 
 /** Builds a watch response with two changes. Each is a 24-byte header, a one-byte key and a one-byte value. */
 function buildChangePage(): Uint8Array {
@@ -153,7 +153,14 @@ export const RESPONSES: Target = {
         results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: KEY_A, revision: 1 }, { number: -5 }],
       }),
     ],
-    decode: (body) => readAll(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
+    decode: (body) =>
+      readAll(new ResultReader(body), (r) => [
+        r.commandStatus,
+        r.revision,
+        r.number,
+        r.operationResult(0),
+        r.copyValue(),
+      ]),
   },
   'read-result': {
     samples: [buildReadResult(8, [ENTRY, { present: false }, { present: true, valueOmitted: true, valueLength: 9 }])],
@@ -175,7 +182,7 @@ export const RESPONSES: Target = {
     decode: (body) =>
       readAll(new ChangeReader(body), (c) => {
         assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
-        return [c.kind, c.cause, c.revision, c.position];
+        return [c.kind, c.cause, c.revision, c.position, c.ttlMs];
       }),
   },
   'change-log-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },

@@ -15,7 +15,7 @@ import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { FIRST_SHARD } from '../../../ts/placement/shard-map-cache.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
-import { encodeLockRequests } from '../../../ts/proto/txn.js';
+import { encodeLockRequests, WANTS } from '../../../ts/proto/txn.js';
 import type { Store } from '../../simulation/workload.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
@@ -221,7 +221,7 @@ test('a prepare step sent by a client is rejected', async () => {
   // A prepare command's `value` lists the keys to lock. The callback tells whether a key's value is needed too. The
   // command's `number` is the coordinator's shard id.
   const prepareFrame = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', {
-    value: encodeLockRequests(['1'], () => true),
+    value: encodeLockRequests(['1'], () => WANTS.value),
     number: 99,
   });
   assert.equal(new FrameClient(harness.sim).call(1, prepareFrame).kind, 'error');

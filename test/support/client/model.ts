@@ -216,16 +216,20 @@ export class GroupModel {
     const staged: State = new Map(this.state);
     const appliedBefore = this.applied.length;
     const operations = parts.filter((p) => p.kind < COMMAND.revisionIs);
+    const numbers: number[] = [];
     for (const [index, operation] of operations.entries()) {
+      const existed = staged.has(hex(operation.key));
       const result = this.#apply(staged, operation, revision);
       if (result.status !== undefined && result.status !== COMMAND_STATUS.ok) {
         this.applied.length = appliedBefore;
         // In a failed transaction's result, `number` says which operation failed.
         return [{ status: result.status, number: index }];
       }
+      if ((operation.flags & COMMAND_FLAG.returnResult) !== 0) numbers.push(result.number ?? Number(existed));
     }
     this.state = staged;
-    return [{}];
+    const value = Buffer.from(BigInt64Array.from(numbers, BigInt).buffer);
+    return [numbers.length === 0 ? {} : { flags: RESULT_FLAG.present, value }];
   }
 
   #storedEntryFor(command: DecodedCommand): StoredEntry | undefined {

@@ -102,7 +102,12 @@ export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffe
  */
 export type DecodedResponse =
   | { readonly kind: 'written'; readonly status: number; readonly revision: number; readonly count: number }
-  | { readonly kind: 'values'; readonly revision: number; readonly values: readonly (string | undefined)[] }
+  | {
+      readonly kind: 'values';
+      readonly revision: number;
+      readonly values: readonly (string | undefined)[];
+      readonly lastTtlMs: number | undefined;
+    }
   | { readonly kind: 'members'; readonly members: MembersReply }
   | { readonly kind: 'error'; readonly error: EraftError }
   | { readonly kind: 'other'; readonly frame: number };
@@ -120,7 +125,7 @@ export function decodeResponse(frame: Uint8Array): DecodedResponse {
   const { revision, entries } = decodeReadResult(body);
   const values: (string | undefined)[] = [];
   while (entries.next()) values.push(entries.present ? Buffer.from(entries.copyValue()).toString() : undefined);
-  return { kind: 'values', revision, values };
+  return { kind: 'values', revision, values, lastTtlMs: entries.ttlMs };
 }
 
 /** Returns the error code of an error response, and the `kind` of any other response. */

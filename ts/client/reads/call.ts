@@ -4,6 +4,7 @@ import type { EntryReader } from '../../proto/entry-reader.js';
 import { Call } from '../call.js';
 import { isNodeFailure } from '../channel.js';
 import type { Codec } from '../codec.js';
+import { createEntry } from '../entry.js';
 
 /** The queue or batch that currently holds a read. Its last error explains a timeout. */
 export interface ReadLocation {
@@ -66,7 +67,7 @@ export class ReadCall extends Call {
   #decodeEntry(entries: EntryReader, key: unknown): unknown {
     entries.next();
     if (!entries.present) return undefined;
-    return { key, value: this.codec.value(entries.copyValue()), revision: entries.revision };
+    return createEntry(key, this.codec.value(entries.copyValue()), entries.revision, entries.ttlMs);
   }
 }
 

@@ -13,6 +13,7 @@ import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
 import type { PendingCalls, Turn } from '../call.js';
 import type { Channel } from '../channel.js';
+import { createEntry } from '../entry.js';
 import type { PipelinePool } from '../pipeline.js';
 import type { Range } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
@@ -63,6 +64,7 @@ interface RoundResult {
   /** An absence token is stored negated, so that it never equals a revision, and is zero if the node sent none. */
   readonly versions: number[];
   readonly values: (OwnedBytes | undefined)[];
+  readonly ttls: (number | undefined)[];
   /** The total size of the values. */
   bytes: number;
 }
@@ -90,6 +92,7 @@ export class ShardReadCall extends ReadCall {
       entries.next();
       result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
       if (entries.present) result.values[keyIndex] = entries.copyValue();
+      result.ttls[keyIndex] = entries.ttlMs;
       result.bytes += entries.valueBytes;
     }
   }
@@ -225,6 +228,7 @@ export class CrossShardReads {
     const result: RoundResult = {
       versions: new Array(read.keys.length),
       values: new Array(read.keys.length),
+      ttls: new Array(read.keys.length),
       bytes: 0,
     };
     const shardCalls: ShardReadCall[] = [];
@@ -256,10 +260,10 @@ export class CrossShardReads {
   }
 
   /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
-  #complete(call: ReadCall, { values, versions }: RoundResult): void {
+  #complete(call: ReadCall, { values, versions, ttls }: RoundResult): void {
     const entries = call.keys.map((key, i) => {
       const value = values[i];
-      return value && { key, value: call.codec.value(value), revision: versions[i] };
+      return value && createEntry(key, call.codec.value(value), versions[i] as number, ttls[i]);
     });
     this.#pending.resolve(call, entries);
   }

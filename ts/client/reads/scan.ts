@@ -15,6 +15,7 @@ import { malformed } from '../../proto/table-reader.js';
 import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { Codec } from '../codec.js';
+import { createEntry } from '../entry.js';
 import type { Entry, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
 import {
   CALL_OPTION_NAMES,
@@ -159,7 +160,7 @@ function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<Own
   let lastKey: Uint8Array | undefined;
   while (page.entries.next()) {
     const key = page.entries.copyKey();
-    entries.push({ key, value: page.entries.copyValue(), revision: page.entries.revision });
+    entries.push(createEntry(key, page.entries.copyValue(), page.entries.revision, page.entries.ttlMs));
     lastKey = key;
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
@@ -378,11 +379,9 @@ export class Scanner {
         return copyPage(body, limit, snapshotId);
       },
     });
-    const entries = rawPage.entries.map((entry) => ({
-      key: codec.key(entry.key),
-      value: codec.value(entry.value),
-      revision: entry.revision,
-    }));
+    const entries = rawPage.entries.map((entry) =>
+      createEntry(codec.key(entry.key), codec.value(entry.value), entry.revision, entry.ttlMs),
+    );
     return { page: { ...rawPage, entries }, shard, generation };
   }
 }

@@ -26,6 +26,7 @@ export interface RawChange {
   readonly kind: number;
   readonly cause: number;
   readonly revision: number;
+  readonly ttlMs: number | undefined;
   readonly key: OwnedBytes;
   readonly value: OwnedBytes;
 }
@@ -133,10 +134,10 @@ function copyPage(body: Uint8Array): ChangePage {
   const copier = new SliceCopier(body, body.length);
   const changes: RawChange[] = [];
   while (page.next()) {
-    const { kind, cause, revision, keyStart, valueStart, valueEnd } = page;
+    const { kind, cause, revision, ttlMs, keyStart, valueStart, valueEnd } = page;
     // In `body`, the value directly follows the key. `copy` takes an offset and a length.
     const key = copier.copy(keyStart, valueStart - keyStart);
-    changes.push({ kind, cause, revision, key, value: copier.copy(valueStart, valueEnd - valueStart) });
+    changes.push({ kind, cause, revision, ttlMs, key, value: copier.copy(valueStart, valueEnd - valueStart) });
   }
   return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }

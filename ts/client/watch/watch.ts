@@ -6,6 +6,7 @@ import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import type { Codec } from '../codec.js';
+import { createEntry } from '../entry.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
 import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { BOUNDS, type Range, resolveRange } from '../range.js';
@@ -198,9 +199,9 @@ function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
   return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
 }
 
-function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision }: RawChange): Change<K, V> {
+function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision, ttlMs }: RawChange): Change<K, V> {
   if (kind === CHANGE.delete) return { type: 'delete', key: codec.key(key), revision };
-  return { type: 'put', key: codec.key(key), value: codec.value(value), revision };
+  return { type: 'put', ...createEntry(codec.key(key), codec.value(value), revision, ttlMs) };
 }
 
 function createBatch<K, V>(changes: readonly Change<K, V>[], shardCursors: readonly ShardCursor[]): ChangeBatch<K, V> {

@@ -3,9 +3,11 @@
 // An *entry* here is a key with its value and revision, not a Raft log entry. `ResultReader` is a cursor over the
 // results of a batch. The result of a failed transaction is followed by one more result for each failed condition.
 import { EraftError, type Outcome } from '../../base/errors.js';
+import { COMMAND } from '../../proto/command-batch.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call, type PendingCalls } from '../call.js';
 import type { Codec } from '../codec.js';
+import { createEntry } from '../entry.js';
 import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
 import type { Command } from '../options.js';
 import type { RangeDeletion } from './range-deletion.js';
@@ -167,7 +169,8 @@ function decodePreviousEntry(call: WriteCall, result: ResultReader, revision: nu
 }
 
 function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): Entry<unknown, unknown> {
-  return { key: call.keys[keyIndex], value: call.codec.value(result.copyValue()), revision: result.revision };
+  const ttlMs = result.number || undefined;
+  return createEntry(call.keys[keyIndex], call.codec.value(result.copyValue()), result.revision, ttlMs);
 }
 
 export const REVISION_ONLY_DECODER: ResultDecoder = {
@@ -177,6 +180,9 @@ export const REVISION_ONLY_DECODER: ResultDecoder = {
     return { revision };
   },
 };
+
+/** A put that keeps the TTL reads its key, so it can be rejected, and only its result tells that it was applied. */
+export const KEEP_TTL_DECODER: ResultDecoder = { ...REVISION_ONLY_DECODER, returnsOnlyRevision: false };
 
 /** For a put or delete that also returns the key's previous entry. */
 export const PREVIOUS_DECODER: ResultDecoder = {
@@ -256,13 +262,24 @@ export const SWAP_DECODER = {
   },
 } satisfies ResultDecoder;
 
+function decodeOperationResults(kinds: readonly number[], result: ResultReader): OperationResult[] {
+  let index = 0;
+  return kinds.map((kind) => {
+    const number = kind === COMMAND.put ? undefined : result.operationResult(index++);
+    if (number === undefined) return {};
+    // A negative number means that the node did not check whether the key existed.
+    if (kind === COMMAND.delete) return number < 0 ? {} : { deleted: number === 1 };
+    return kind === COMMAND.increment ? { value: number } : { length: number };
+  });
+}
+
 export function transactDecoderFor(operations: readonly Command[]): ResultDecoder {
   const kinds = operations.map(({ kind }) => kind);
   return {
     returnsOnlyRevision: false,
     decode(call, result, revision): TransactionResult<unknown> {
       const outcome = SWAP_DECODER.decode(call, result, revision);
-      return outcome.ok ? { ok: true, revision, results: kinds.map((): OperationResult => ({})) } : outcome;
+      return outcome.ok ? { ok: true, revision, results: decodeOperationResults(kinds, result) } : outcome;
     },
   };
 }

@@ -5,6 +5,7 @@ import type { BufferPool } from '../../multiraft/log/staging.js';
 import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
+import { setRemainingTtls } from '../../proto/remaining-ttls.js';
 import { BATCH_HEADER_BYTES, type StateMachine } from '../../storage/index.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
@@ -198,6 +199,7 @@ export class ReadExecutor {
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
     const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
+    setRemainingTtls(frame, Math.max(round.replica.logTime.now, round.replica.lease.leaderLogTime));
     if (!round.isInvalid) pending.reply(frame);
     else {
       // This closes any RocksDB snapshot that the scan pinned.

@@ -14,7 +14,7 @@ import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { decodeBatchKeys, encodeLockRequests } from '../../proto/txn.js';
+import { decodeBatchKeys, encodeLockRequests, WANTS } from '../../proto/txn.js';
 import { type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
@@ -47,8 +47,8 @@ interface CrossShardBatch {
   readonly pending: PendingRequest;
   /** Identifies the client, whose batches must be applied in order. Zero if the batch has no session. */
   readonly session: number;
-  /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
-  keys?: KeyedMap<string, boolean>;
+  /** Maps each key to its `WANTS` bits. Decoded on the first attempt. */
+  keys?: KeyedMap<string, number>;
   /** The start time in the batch's lock priority. It stays the same in all attempts. */
   readonly startedAtUnixMs: number;
   /** Infinity until the first attempt. An attempt that ends in a moving lock queue does not count. */
@@ -65,7 +65,7 @@ interface RunningAttempt {
   readonly machine: LockAttempt;
   readonly batches: readonly CrossShardBatch[];
   /** The union of the batches' `keys`. */
-  readonly keys: KeyedMap<string, boolean>;
+  readonly keys: KeyedMap<string, number>;
   readonly term: number;
   readonly priority: LockPriority;
   readonly batchingDeadline: number;
@@ -309,7 +309,8 @@ export class Coordinator implements ResponseInterceptor {
   }
 
   #prepare(attempt: RunningAttempt, group: number, keys: readonly string[], mayReadValues: boolean): void {
-    const lockRequests = encodeLockRequests(keys, (key) => mayReadValues && attempt.keys.get(key) === true);
+    const allowed = WANTS.existence | (mayReadValues ? WANTS.value : 0);
+    const lockRequests = encodeLockRequests(keys, (key) => (attempt.keys.get(key) ?? 0) & allowed);
     const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
     const step = { kind: COMMAND.prepare, key: keys[0] ?? '', value, number: this.#deps.replica.groupId };
     this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type: 'prepared', group, result }));
@@ -413,12 +414,12 @@ export class Coordinator implements ResponseInterceptor {
 }
 
 /** Returns the union of the batches' keys, and decodes those that are not decoded yet. */
-function keysOf(batches: readonly CrossShardBatch[]): KeyedMap<string, boolean> {
-  const union = new KeyedMap<string, boolean>();
+function keysOf(batches: readonly CrossShardBatch[]): KeyedMap<string, number> {
+  const union = new KeyedMap<string, number>();
   for (const batch of batches) {
     batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
     if (batches.length === 1) return batch.keys;
-    for (const [key, needsValue] of batch.keys) if (needsValue || !union.has(key)) union.set(key, needsValue);
+    for (const [key, wants] of batch.keys) union.set(key, (union.get(key) ?? 0) | wants);
   }
   return union;
 }

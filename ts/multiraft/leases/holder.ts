@@ -45,6 +45,8 @@ export class LeaseHolder {
   #awaitingLog: LeaseGrant | undefined;
   #current: LeaseGrant | undefined;
   #renewalTimer: Timer | undefined;
+  /** The leader's log time at the last grant, minus the local time at which the grant arrived. */
+  #logTimeOffset = 0;
   #isClosed = false;
 
   constructor(options: LeaseHolderOptions) {
@@ -54,6 +56,14 @@ export class LeaseHolder {
   get isHeld(): boolean {
     const grant = this.#current;
     return grant !== undefined && this.#isValid(grant) && !this.#hasExpired(grant);
+  }
+
+  /**
+   * An estimate of the leader's current log time, or 0 without a lease. A follower's own estimate counts from the arrival
+   * of its last entry, and so lags after a restart.
+   */
+  get leaderLogTime(): number {
+    return this.#current === undefined ? 0 : Math.floor(this.#options.clock.now() + this.#logTimeOffset);
   }
 
   /** Asks the leader for a lease or a renewal, unless leases are off or a request was sent recently. */
@@ -73,6 +83,7 @@ export class LeaseHolder {
   onGrant(grant: LeaseGrant): void {
     if (grant.holderId !== this.#holderId) return;
     this.#awaitingLog = grant;
+    this.#logTimeOffset = grant.logTimeHorizon - grant.durationMs - this.#options.clock.now();
     this.#options.scheduleReplica();
   }
 

@@ -222,7 +222,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         batch.count += 1;
         batch.has_implied_results &=
             matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
-                && header.flags & flag::PREVIOUS == 0;
+                && header.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
         batch.register |= header.kind == kind::REGISTER;
         check_command(&header, &mut sub_commands)?;
     }
@@ -334,6 +334,10 @@ pub mod kind {
 pub mod flag {
     /// Return the previous entry (put, delete).
     pub const PREVIOUS: u8 = 1;
+    /// Keep the key's expiry time, if it has one (put, also inside a transaction).
+    pub const KEEP_TTL: u8 = 64;
+    /// Return the operation's result (append, delete and increment inside a transaction).
+    pub const RETURN_RESULT: u8 = 2;
     /// Delete from the end of the range (deleteRange with a limit).
     pub const FROM_END: u8 = 2;
     /// Reply in RESP3 (redis).
@@ -434,7 +438,8 @@ fn check_lengths(header: &Header) -> Result<(), BatchError> {
 fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<(), BatchError> {
     let allowed_flags = match header.kind {
         // `PREVIOUS` returns the replaced entry, and `CROSS_SHARD` allows keys in any shard.
-        kind::PUT | kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
+        kind::PUT => flag::PREVIOUS | flag::CROSS_SHARD | flag::KEEP_TTL,
+        kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
         kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::CROSS_SHARD,
         // `WAIT_MODE` tells the leader how to treat keys that are already locked.
         kind::PREPARE => flag::WAIT_MODE,
@@ -539,8 +544,13 @@ fn check_sub_command(
     sub_commands: &mut SubCommandState,
 ) -> Result<(), BatchError> {
     sub_commands.remaining -= 1;
-    if header.flags != 0 || header.sub_command_count != 0 {
-        return malformed("a sub-command has flags or sub-commands of its own");
+    let allowed_flags = match header.kind {
+        kind::PUT => flag::KEEP_TTL,
+        kind::APPEND | kind::DELETE | kind::INCREMENT => flag::RETURN_RESULT,
+        _ => 0,
+    };
+    if header.flags & !allowed_flags != 0 || header.sub_command_count != 0 {
+        return malformed("a sub-command has invalid flags, or sub-commands of its own");
     }
     if sub_commands.is_redis {
         return require_key(header).and(match header.kind {

@@ -24,11 +24,13 @@ extern crate alloc;
 ///       its own batch. See docs/internals/log-format.md.
 /// flags: bit 0: return the previous entry (put and delete, outside transactions).
 ///        bit 1: delete from the end of the range (deleteRange with a limit).
+///               Return the result (append, delete and increment inside transactions).
 ///        bit 2: reply in RESP3 (redis).
 ///        bit 3: do nothing if a watched key has changed (redis).
 ///        bit 4: the value starts with an ACL scope (redis).
 ///        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
 ///               on none.
+///        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
 /// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
 /// number: increment: the amount to add, within +-(2^53 - 1).
 ///         revisionIs: the expected revision, or 0 to expect no entry.
@@ -363,7 +365,11 @@ impl<'a> CommandHeader {
 ///         transact with status 2 or 3: the index of the failed operation.
 ///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
 ///         lock, renew: the fencing token, or 0 if the lock is not held.
+///         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
 /// ```
+///
+/// If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
+/// them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
 ///
 /// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
 /// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
@@ -634,7 +640,8 @@ impl<'a> CommandResult {
 /// One entry of a ReadResult or ScanPage, in 16 bytes.
 ///
 /// ```text
-/// key_length_and_flags: bits 0 to 29: the key length in scans, and 0 in point reads.
+/// key_length_and_flags: bits 0 to 28: the key length in scans, and 0 in point reads.
+///                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
 ///                       bit 30: the value is omitted because the reply would be too large (point reads only).
 ///                               `value_length` is still its length.
 ///                       bit 31: the entry is present.
@@ -805,6 +812,7 @@ impl<'a> EntryHeader {
 ///       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
 ///       5 lock available: the lock request that `key` identifies is now first in the queue.
 ///       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
+///       Bit 7 is a flag of a put: the remaining TTL in ms follows the value, as a u64.
 /// cause: 0 a write, 1 expiry. Other values identify Redis commands.
 /// position: the change's position in the change log, or 0 for a current value from the initial scan.
 /// ```
@@ -1296,7 +1304,8 @@ pub enum ResultBatchOffset {}
 ///                 acknowledged duplicates.
 /// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
 ///                1 and 4.
-/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`.
+/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without flag bits 0
+///          and 6.
 /// ```
 pub struct ResultBatch<'a> {
   pub _tab: ::flatbuffers::Table<'a>,

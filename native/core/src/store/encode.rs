@@ -9,6 +9,7 @@
 
 use crate::bytes::{put_u32, put_u64};
 use crate::command::limits::REPLY_BYTES_MAX;
+use crate::store::db::keys::NEVER;
 
 /// The encoded size of a `CommandResult`.
 pub(super) const RESULT_BYTES: usize = 24;
@@ -19,6 +20,30 @@ const ENTRY_BYTES: usize = 16;
 const PRESENT: u32 = 1 << 31;
 /// A flag in `EntryHeader.key_length_and_flags`: the value did not fit in the response.
 const VALUE_OMITTED: u32 = 1 << 30;
+/// A flag in `EntryHeader.key_length_and_flags`: an expiry time follows the value.
+const HAS_TTL: u32 = 1 << 29;
+
+/// Returns the size of an encoded expiry time. A permanent key has none.
+#[inline]
+pub(super) fn expiry_bytes(expires_at: u64) -> usize {
+    if expires_at == NEVER {
+        0
+    } else {
+        size_of::<u64>()
+    }
+}
+
+#[inline]
+pub(super) fn append_expiry(out: &mut Vec<u8>, expires_at: u64) {
+    if expires_at != NEVER {
+        out.extend_from_slice(&expires_at.to_le_bytes());
+    }
+}
+
+#[inline]
+fn ttl_flag(expires_at: u64) -> u32 {
+    if expires_at == NEVER { 0 } else { HAS_TTL }
+}
 
 /// The offsets of the root table and its vtable, which are the same in every message.
 const TABLE_OFFSET: usize = 20;
@@ -134,6 +159,7 @@ const READ_ENTRIES_OFFSET: usize = 48;
 #[derive(Clone, Copy)]
 pub(super) struct WrittenEntry {
     revision: u64,
+    expires_at: u64,
     length: usize,
     /// The offset of the value in `out`, or `None` if the value was omitted.
     value_offset: Option<usize>,
@@ -170,16 +196,23 @@ impl<'o> ReadResultWriter<'o> {
     }
 
     /// Adds an entry for an existing key. `value` is `None` if the request does not want values.
-    pub(super) fn push_present(&mut self, revision: u64, value: Option<&[u8]>) -> WrittenEntry {
+    pub(super) fn push_present(
+        &mut self,
+        revision: u64,
+        expires_at: u64,
+        value: Option<&[u8]>,
+    ) -> WrittenEntry {
         let value = value.unwrap_or_default();
-        let fits = self.fits(value.len());
+        let fits = self.fits(value.len() + expiry_bytes(expires_at));
         let written = WrittenEntry {
             revision,
+            expires_at,
             length: value.len(),
             value_offset: fits.then_some(self.out.len()),
         };
         if fits {
             self.out.extend_from_slice(value);
+            append_expiry(self.out, expires_at);
         }
         self.write_entry_header(&written);
         written
@@ -187,9 +220,10 @@ impl<'o> ReadResultWriter<'o> {
 
     /// Adds another copy of an earlier entry.
     pub(super) fn push_duplicate(&mut self, written: WrittenEntry) {
-        let offset = written.value_offset.filter(|_| self.fits(written.length));
+        let bytes = written.length + expiry_bytes(written.expires_at);
+        let offset = written.value_offset.filter(|_| self.fits(bytes));
         if let Some(offset) = offset {
-            self.out.extend_from_within(offset..offset + written.length);
+            self.out.extend_from_within(offset..offset + bytes);
         }
         self.write_entry_header(&WrittenEntry {
             value_offset: offset,
@@ -202,6 +236,7 @@ impl<'o> ReadResultWriter<'o> {
     pub(super) fn push_unread(&mut self) {
         self.write_entry_header(&WrittenEntry {
             revision: 0,
+            expires_at: NEVER,
             length: 0,
             value_offset: None,
         });
@@ -212,13 +247,13 @@ impl<'o> ReadResultWriter<'o> {
     }
 
     fn write_entry_header(&mut self, written: &WrittenEntry) {
-        let omitted_flag = if written.value_offset.is_none() {
+        let flags = if written.value_offset.is_none() {
             VALUE_OMITTED
         } else {
-            0
+            ttl_flag(written.expires_at)
         };
         put_u32(self.out, self.next_entry_offset, written.length as u32);
-        put_u32(self.out, self.next_entry_offset + 4, PRESENT | omitted_flag);
+        put_u32(self.out, self.next_entry_offset + 4, PRESENT | flags);
         put_u64(self.out, self.next_entry_offset + 8, written.revision);
         self.next_entry_offset += ENTRY_BYTES;
     }
@@ -251,21 +286,22 @@ impl ScanPageWriter {
         self.entries.len() / ENTRY_BYTES
     }
 
-    /// Returns the size that the page would have with one more entry, whose key and value total
-    /// `bytes`.
+    /// Returns the size that the page would have with one more entry, whose key, value and expiry
+    /// time total `bytes`.
     pub(super) fn bytes_with_entry(&self, bytes: usize) -> usize {
         let entries_end = PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES;
         entries_end + LENGTH_BYTES + self.data.len() + bytes
     }
 
-    pub(super) fn push(&mut self, key: &[u8], revision: u64, value: &[u8]) {
+    pub(super) fn push(&mut self, key: &[u8], revision: u64, expires_at: u64, value: &[u8]) {
         self.entries
             .extend_from_slice(&(value.len() as u32).to_le_bytes());
         self.entries
-            .extend_from_slice(&(key.len() as u32 | PRESENT).to_le_bytes());
+            .extend_from_slice(&(key.len() as u32 | PRESENT | ttl_flag(expires_at)).to_le_bytes());
         self.entries.extend_from_slice(&revision.to_le_bytes());
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
+        append_expiry(&mut self.data, expires_at);
     }
 
     /// Appends the `ScanPage`.
@@ -333,9 +369,9 @@ mod tests {
     fn read_result_round_trips_through_flatbuffers() {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
-        writer.push_present(3, Some(b"xyz"));
+        writer.push_present(3, NEVER, Some(b"xyz"));
         writer.push_absent(0);
-        writer.push_present(4, None);
+        writer.push_present(4, NEVER, None);
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
         let entries: Vec<_> = read
@@ -352,10 +388,10 @@ mod tests {
     #[test]
     fn scan_page_round_trips_through_flatbuffers() {
         let mut page = ScanPageWriter::default();
-        page.push(b"key", 8, b"value");
+        page.push(b"key", 8, NEVER, b"value");
         let mut out = Vec::new();
         let expected_bytes = page.bytes_with_entry(6);
-        page.push(b"k", 9, b"12345");
+        page.push(b"k", 9, NEVER, b"12345");
         page.finish(
             &mut out,
             ScanPageHeader {

@@ -174,6 +174,8 @@ fn unknown_kinds_and_inapplicable_fields_are_rejected() {
     // Only a put or a delete can return the previous value.
     let return_previous_value = flag::PREVIOUS;
     assert_bad_command(command_on_key(kind::APPEND).flags(return_previous_value));
+    assert_bad_command(command_on_key(kind::DELETE).flags(flag::KEEP_TTL));
+    assert_bad_command(command_on_key(kind::DELETE).flags(flag::RETURN_RESULT));
     // Unlike a transaction, a put has no nested commands.
     assert_bad_command(command_on_key(kind::PUT).sub_commands(1));
     assert_bad_command(command_on_key(kind::DELETE).value(b"v"));

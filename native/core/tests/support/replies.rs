@@ -42,8 +42,9 @@ const RESULT_HAS_ENTRY: u32 = 1;
 const RESULT_IS_FAILED_CONDITION: u32 = 2;
 const RESULT_VALUE_OMITTED: u32 = 4;
 
-// An entry's header packs its key length and two flags into one number.
-const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 30) - 1;
+// An entry's header packs its key length and three flags into one number.
+const ENTRY_KEY_LENGTH_MASK: u32 = (1 << 29) - 1;
+const ENTRY_HAS_TTL: u32 = 1 << 29;
 const ENTRY_VALUE_OMITTED: u32 = 1 << 30;
 const ENTRY_PRESENT: u32 = 1 << 31;
 
@@ -253,6 +254,9 @@ fn decode_entry(entry: &wire::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     let value_omitted = flags & ENTRY_VALUE_OMITTED != 0;
     let key = take_prefix(data, flags & ENTRY_KEY_LENGTH_MASK);
     let value = (!value_omitted).then(|| take_prefix(data, entry.value_length()));
+    if flags & ENTRY_HAS_TTL != 0 {
+        take_prefix(data, 8);
+    }
     (flags & ENTRY_PRESENT != 0).then(|| Entry {
         key,
         revision: entry.revision(),

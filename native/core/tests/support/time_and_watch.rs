@@ -183,12 +183,13 @@ fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
     const SHARD_SPLIT: u8 = 3;
     const SET_TTL: u8 = 4;
     const LOCK_AVAILABLE: u8 = 5;
+    const HAS_TTL: u8 = 1 << 7;
     let mut changes = Vec::new();
     while let Some((&header, rest)) = bytes.split_first_chunk() {
         let header = wire::ChangeHeader(header);
         let (key, rest) = rest.split_at(header.key_length().into());
         let (value, rest) = rest.split_at(header.value_length() as usize);
-        let action = match header.kind() {
+        let action = match header.kind() & !HAS_TTL {
             PUT => "put",
             DELETE => "delete",
             SHARD_SPLIT => "split at",
@@ -203,7 +204,8 @@ fn describe_changes(mut bytes: &[u8]) -> Vec<String> {
             [] => format!("{action} {key}"),
             _ => format!("{action} {key}={}", value.escape_ascii()),
         });
-        bytes = rest;
+        let ttl_bytes = if header.kind() & HAS_TTL == 0 { 0 } else { 8 };
+        bytes = &rest[ttl_bytes..];
     }
     changes
 }

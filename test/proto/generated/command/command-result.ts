@@ -24,7 +24,11 @@ import * as flatbuffers from 'flatbuffers';
  *         transact with status 2 or 3: the index of the failed operation.
  *         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
  *         lock, renew: the fencing token, or 0 if the lock is not held.
+ *         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
  * ```
+ *
+ * If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
+ * them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
  *
  * RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
  * the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.

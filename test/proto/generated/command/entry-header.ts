@@ -8,7 +8,8 @@ import * as flatbuffers from 'flatbuffers';
  * One entry of a ReadResult or ScanPage, in 16 bytes.
  *
  * ```text
- * key_length_and_flags: bits 0 to 29: the key length in scans, and 0 in point reads.
+ * key_length_and_flags: bits 0 to 28: the key length in scans, and 0 in point reads.
+ *                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
  *                       bit 30: the value is omitted because the reply would be too large (point reads only).
  *                               `value_length` is still its length.
  *                       bit 31: the entry is present.

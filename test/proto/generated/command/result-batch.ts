@@ -24,7 +24,8 @@ import { CommandResult } from './command-result.js';
  *                 acknowledged duplicates.
  * last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
  *                1 and 4.
- * results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without `previous`.
+ * results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without flag bits 0
+ *          and 6.
  * ```
  */
 export class ResultBatch {

@@ -17,11 +17,13 @@ import * as flatbuffers from 'flatbuffers';
  *       its own batch. See docs/internals/log-format.md.
  * flags: bit 0: return the previous entry (put and delete, outside transactions).
  *        bit 1: delete from the end of the range (deleteRange with a limit).
+ *               Return the result (append, delete and increment inside transactions).
  *        bit 2: reply in RESP3 (redis).
  *        bit 3: do nothing if a watched key has changed (redis).
  *        bit 4: the value starts with an ACL scope (redis).
  *        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
  *               on none.
+ *        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
  * parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
  * number: increment: the amount to add, within +-(2^53 - 1).
  *         revisionIs: the expected revision, or 0 to expect no entry.

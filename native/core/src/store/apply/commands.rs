@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::delete_range::RangeScanner;
 use super::locks::execute_lock;
-use super::operations::{append, increment, journal};
+use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
 use super::redis::RedisExecutor;
 use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
@@ -97,7 +97,9 @@ impl CommandDispatcher<'_> {
             // The steps of a cross-shard transaction: prepare, import, decide, resolve and forget.
             kind::PREPARE..=kind::FORGET => self.execute_txn_step(command, revision)?,
             // Conditions and operations that take effect atomically, as in an etcd transaction.
-            kind::TRANSACT => self.transact(command, sub_commands, revision)?,
+            kind::TRANSACT => {
+                self.transact(command, sub_commands, revision, first_imported_write)?
+            }
             kind::REDIS => {
                 let ownership = KeyOwnership {
                     txn_locks: self.txn_locks,
@@ -136,6 +138,7 @@ impl CommandDispatcher<'_> {
         }
         let current = self.data.read_and_charge(command.key)?;
         self.results.push_entry(current.entry(self.data.overlay));
+        self.results.set_last_number(self.data.ttl_ms(&current));
         self.execute_operation(command, revision)?;
         Ok(())
     }
@@ -149,6 +152,9 @@ impl CommandDispatcher<'_> {
     ) -> Result<Outcome, StoreError> {
         let (data, key) = (&mut self.data, command.key);
         match command.kind {
+            kind::PUT if command.flags & flag::KEEP_TTL != 0 => {
+                return put_keeping_ttl(data, command, revision);
+            }
             kind::PUT => {
                 data.overlay.put(key, revision, command.value);
                 data.set_expiry_of_last_write(key, data.expiry_time(command.ttl_ms()));
@@ -181,6 +187,7 @@ impl CommandDispatcher<'_> {
         command: &Command<'_>,
         sub_commands: &mut Commands<'_>,
         revision: u64,
+        first_imported_write: Option<usize>,
     ) -> Result<(), StoreError> {
         // Reserve the transaction's result, which `finish_transaction` fills in.
         let result_offset = self.results.begin_transaction();
@@ -190,6 +197,7 @@ impl CommandDispatcher<'_> {
         let returned_value_bytes = self.results.data().len();
         let (mut condition_count, mut failed_condition_count, mut operation_count) = (0, 0, 0);
         let mut outcome = Outcome::DONE;
+        let mut operation_results = Vec::new();
         for sub_command in sub_commands
             .by_ref()
             .take(command.sub_command_count as usize)
@@ -206,7 +214,16 @@ impl CommandDispatcher<'_> {
                     condition_count += 1;
                 }
             } else if failed_condition_count == 0 && outcome.status == OK {
-                outcome = self.execute_operation(&sub_command, revision)?;
+                let returns_result = sub_command.flags & flag::RETURN_RESULT != 0;
+                outcome = match sub_command.kind {
+                    kind::DELETE if returns_result => {
+                        self.delete_and_report(sub_command.key, revision, first_imported_write)?
+                    }
+                    _ => self.execute_operation(&sub_command, revision)?,
+                };
+                if returns_result {
+                    operation_results.extend_from_slice(&outcome.number.to_le_bytes());
+                }
                 // The operation's index, in case it failed.
                 outcome.number = operation_count;
                 operation_count += 1;
@@ -222,14 +239,34 @@ impl CommandDispatcher<'_> {
             failed_condition_count = 0;
         }
         if outcome.status == OK {
-            // Clears the operation index in `outcome.number`.
-            outcome = Outcome::DONE;
+            self.results
+                .commit_transaction(result_offset, &operation_results);
         } else {
             self.data.undo(savepoint);
+            self.results
+                .finish_transaction(result_offset, failed_condition_count, outcome);
         }
-        self.results
-            .finish_transaction(result_offset, failed_condition_count, outcome);
         Ok(())
+    }
+
+    /// Deletes a key. The result is 1 if it existed, 0 if not, and -1 if that was not checked.
+    fn delete_and_report(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        first_imported_write: Option<usize>,
+    ) -> Result<Outcome, StoreError> {
+        if let Some(rejection) = self.data.budget.rejection() {
+            return Ok(rejection);
+        }
+        let ownership = KeyOwnership {
+            txn_locks: self.txn_locks,
+            term: self.term,
+            first_imported_write,
+        };
+        let existed = ownership.exists(&mut self.data, key)?;
+        self.data.overlay.delete(key, revision);
+        Ok(Outcome::number(existed.map_or(-1, i64::from)))
     }
 
     /// Checks one condition. If it fails, adds a result with the key's current revision and value.
@@ -255,6 +292,7 @@ impl CommandDispatcher<'_> {
         };
         if !condition_holds {
             self.results.push_failed_condition(condition_index, entry);
+            self.results.set_last_number(self.data.ttl_ms(&current));
         }
         Ok(condition_holds)
     }

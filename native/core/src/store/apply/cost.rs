@@ -90,6 +90,8 @@ pub(in crate::store) struct CostBudget {
     record_cost: usize,
     large_requests_cost: usize,
     command_cost: usize,
+    /// The cost of the current command's existence checks, which `command_cost` excludes.
+    existence_cost: usize,
     /// The budget of the current command.
     command_cost_max: usize,
     range_scan_count: usize,
@@ -105,6 +107,7 @@ impl CostBudget {
             record_cost: 0,
             large_requests_cost: 0,
             command_cost: 0,
+            existence_cost: 0,
             command_cost_max: COST_BYTES_MAX,
             range_scan_count: 0,
             is_record_exhausted: false,
@@ -126,6 +129,7 @@ impl CostBudget {
     #[inline]
     pub fn begin_command(&mut self) {
         (self.command_cost, self.command_cost_max) = (0, COST_BYTES_MAX);
+        self.existence_cost = 0;
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
     }
 
@@ -180,6 +184,18 @@ impl CostBudget {
     #[inline]
     pub fn charge(&mut self, bytes: usize) {
         self.command_cost += bytes;
+        self.record_cost += bytes;
+        self.call_cost += bytes;
+    }
+
+    /// Existence checks only inform the client, so they must not make their command fail. They have
+    /// a separate budget per command, and are skipped once that is used up.
+    pub fn allows_existence_check(&self) -> bool {
+        self.existence_cost <= COST_BYTES_MAX
+    }
+
+    pub fn charge_existence_check(&mut self, bytes: usize) {
+        self.existence_cost += bytes;
         self.record_cost += bytes;
         self.call_cost += bytes;
     }

@@ -1,4 +1,5 @@
-//! The operations that compute a key's new value from its old one: append, increment and journal.
+//! The operations that compute a key's new entry from its old one: append, increment, journal, and
+//! a put that keeps the TTL.
 
 use super::results::{NOT_A_NUMBER, OK, OVER_LIMIT, Outcome};
 use super::staged_data::{CurrentValue, StagedData};
@@ -7,6 +8,36 @@ use crate::command::{Command, NUMBER_MAX, kind, parse_number};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::db::value::StoredValue;
+
+pub(super) fn put_keeping_ttl(
+    data: &mut StagedData<'_>,
+    command: &Command<'_>,
+    revision: u64,
+) -> Result<Outcome, StoreError> {
+    if let Some(rejection) = data.budget.rejection() {
+        return Ok(rejection);
+    }
+    let current = data.read_and_charge(command.key)?;
+    replace_value(data, command, &current, command.value, revision);
+    Ok(Outcome::DONE)
+}
+
+/// Writes `value` with the expiry time of `current`, or with the command's TTL if there is none.
+fn replace_value(
+    data: &mut StagedData<'_>,
+    command: &Command<'_>,
+    current: &CurrentValue<'_>,
+    value: &[u8],
+    revision: u64,
+) {
+    let expires_at = current.expires_at(data.overlay);
+    data.overlay.put(command.key, revision, value);
+    // A new TTL must also schedule the key's expiry. An existing one is just copied.
+    match expires_at {
+        NEVER => data.set_expiry_of_last_write(command.key, data.expiry_time(command.ttl_ms())),
+        _ => data.overlay.last_write().expires_at = expires_at,
+    }
+}
 
 /// Appends to a value. An absent key counts as an empty value.
 pub(super) fn append(
@@ -72,16 +103,7 @@ pub(super) fn increment(
     match old.checked_add(command.number) {
         Some(sum) if (-NUMBER_MAX..=NUMBER_MAX).contains(&sum) => {
             let text = sum.to_string();
-            let overlay = &mut *data.overlay;
-            let expires_at = current.expires_at(overlay);
-            overlay.put(command.key, revision, text.as_bytes());
-            // A new TTL must also schedule the key's expiry. An existing one is just copied.
-            match expires_at {
-                NEVER => {
-                    data.set_expiry_of_last_write(command.key, data.expiry_time(command.ttl_ms()))
-                }
-                _ => overlay.last_write().expires_at = expires_at,
-            }
+            replace_value(data, command, &current, text.as_bytes(), revision);
             Ok(Outcome::number(sum))
         }
         _ => Ok(Outcome::rejected(OVER_LIMIT)),

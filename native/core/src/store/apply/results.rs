@@ -66,6 +66,8 @@ pub(in crate::store) struct ResultBuilder {
     results: Vec<u8>,
     /// The values that the results carry, concatenated.
     data: Vec<u8>,
+    /// The part of `data` that holds the results of operations within transactions.
+    operation_bytes: usize,
     data_bytes_max: usize,
     has_session: bool,
     /// The value bytes that the current record has returned to batches without a session (index 0)
@@ -85,6 +87,7 @@ impl ResultBuilder {
         self.has_session = has_session;
         self.results.clear();
         self.data.clear();
+        self.operation_bytes = 0;
         self.data_bytes_max = REPLY_BYTES_MAX - REPLY_HEADER_BYTES - results_max * RESULT_BYTES;
     }
 
@@ -94,6 +97,13 @@ impl ResultBuilder {
 
     pub fn data(&self) -> &[u8] {
         &self.data
+    }
+
+    /// Returns the size of `data` without the results of operations. Those are exempt from the
+    /// limits on values, so that they never displace the outcome of a transaction. They take at
+    /// most 8 bytes per sub-command, for which `begin_batch` has reserved more.
+    pub fn value_bytes(&self) -> usize {
+        self.data.len() - self.operation_bytes
     }
 
     pub fn push_outcome(&mut self, outcome: Outcome) {
@@ -148,6 +158,16 @@ impl ResultBuilder {
         }
     }
 
+    /// Like `finish_transaction`, for a success. The results of its operations become its value.
+    pub fn commit_transaction(&mut self, offset: usize, operation_results: &[u8]) {
+        if self.is_enabled && !operation_results.is_empty() {
+            let result = CommandResult::new(OK, PRESENT, 0, operation_results.len() as u32, 0, 0);
+            self.results[offset..][..RESULT_BYTES].copy_from_slice(&result.0);
+            self.data.extend_from_slice(operation_results);
+            self.operation_bytes += operation_results.len();
+        }
+    }
+
     fn push_entry_result(
         &mut self,
         status: u8,
@@ -162,9 +182,9 @@ impl ResultBuilder {
             let result = CommandResult::new(status, flags, count, 0, 0, 0);
             return self.results.extend_from_slice(&result.0);
         };
+        let fits_reply = self.value_bytes() + value.len() <= self.data_bytes_max;
         let spent = &mut self.returned_value_bytes[usize::from(self.has_session)];
-        let fits = self.data.len() + value.len() <= self.data_bytes_max
-            && *spent + value.len() <= RECORD_VALUE_BYTES_MAX;
+        let fits = fits_reply && *spent + value.len() <= RECORD_VALUE_BYTES_MAX;
         let flags = flags | PRESENT | if fits { 0 } else { VALUE_OMITTED };
         if fits {
             *spent += value.len();

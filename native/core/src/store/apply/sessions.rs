@@ -475,7 +475,7 @@ impl Sessions {
         // Plain puts and deletes return only their revisions, which `first_revision` implies.
         let location = if batch.has_implied_results {
             ResultLocation::Implied
-        } else if result_builder.results().len() + result_builder.data().len()
+        } else if result_builder.results().len() + result_builder.value_bytes()
             > SESSION_RESULT_BYTES_MAX
         {
             ResultLocation::Discarded

@@ -169,6 +169,25 @@ impl<'a> StagedData<'a> {
         Ok(current)
     }
 
+    /// Returns whether `key` is live, or `None` if the command may check no more keys. RocksDB
+    /// loads the value to find out, so its length is charged.
+    pub fn exists(&mut self, key: &[u8]) -> Result<Option<bool>, StoreError> {
+        if !self.budget.allows_existence_check() {
+            return Ok(None);
+        }
+        let current = self.current_including_expired(key)?;
+        let Some(stored) = current.stored(self.overlay) else {
+            return Ok(Some(false));
+        };
+        self.budget.charge_existence_check(stored.bytes.len());
+        Ok(Some(!self.clock.has_passed(stored.expires_at)))
+    }
+
+    /// Returns the remaining TTL of a value, or 0 if it is permanent or absent.
+    pub fn ttl_ms(&self, current: &CurrentValue<'_>) -> i64 {
+        self.clock.remaining_ms(current.expires_at(self.overlay)) as i64
+    }
+
     /// Returns true if an append in the current record produced the value. Appends produce a
     /// `Value::Buffer`, which a further append extends without copying.
     pub fn is_appended_by_this_record(&self, current: &CurrentValue<'a>) -> bool {

@@ -101,6 +101,25 @@ impl ExpiryClock {
         }
     }
 
+    /// Converts a stored expiry time to log time, as a safe JavaScript integer. `NEVER` is kept.
+    /// Reads return this, because only the caller knows how far log time has advanced since the
+    /// last record (ts/proto/remaining-ttls.ts).
+    #[inline]
+    pub fn to_log_time(self, expires_at: u64) -> u64 {
+        match expires_at {
+            NEVER => NEVER,
+            _ => TIME_MAX.min(self.deadline(expires_at).saturating_sub(self.downtime)),
+        }
+    }
+
+    /// Returns the remaining TTL of a live key, or 0 if it is permanent.
+    pub fn remaining_ms(self, expires_at: u64) -> u64 {
+        match expires_at {
+            NEVER => 0,
+            _ => TIME_MAX.min(self.deadline(expires_at).saturating_sub(self.ttl_time())),
+        }
+    }
+
     #[inline]
     pub fn has_passed(self, expires_at: u64) -> bool {
         self.deadline(expires_at) <= self.ttl_time()

@@ -430,7 +430,9 @@ impl<'o> ReadResponse<'o> {
             return Ok(None);
         };
         let value = (!self.no_values).then_some(stored.bytes);
-        Ok(Some(self.writer.push_present(stored.revision, value)))
+        let expires_at = self.clock.to_log_time(stored.expires_at);
+        let written = self.writer.push_present(stored.revision, expires_at, value);
+        Ok(Some(written))
     }
 }
 

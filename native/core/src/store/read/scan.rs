@@ -16,7 +16,7 @@ use crate::command::{ParsedScan, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{PREFIX_BYTES, USERS_KEY, data_row_range_between, group_prefix};
 use crate::store::db::value::StoredValue;
-use crate::store::encode::{ScanPageHeader, ScanPageWriter};
+use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
 use crate::store::shard::published::PublishedGroups;
 use crate::store::watch::pages::read_change_page;
 
@@ -229,9 +229,10 @@ fn read_page(
             } else {
                 stored.bytes
             };
+            let expires_at = snapshot.applied().clock().to_log_time(stored.expires_at);
+            let bytes = key.len() + value.len() + expiry_bytes(expires_at);
             // The first entry is always accepted, so that the scan makes progress.
-            let fits =
-                page.bytes_with_entry(key.len() + value.len()) <= page_bytes || page.count() == 0;
+            let fits = page.bytes_with_entry(bytes) <= page_bytes || page.count() == 0;
             if page.count() == scan_request.limit || !fits {
                 // This page covers the part of the range that was scanned before `key`.
                 match scan_request.reverse {
@@ -240,7 +241,7 @@ fn read_page(
                 }
                 return Ok((page, true));
             }
-            page.push(key, stored.revision, value);
+            page.push(key, stored.revision, expires_at, value);
         }
         entries.advance();
     }
@@ -258,7 +259,7 @@ fn users_page(snapshot: &ReadSnapshot, keys_only: bool) -> Result<ScanPageWriter
     )? {
         let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
-        page.push(USERS_KEY, stored.revision, value);
+        page.push(USERS_KEY, stored.revision, stored.expires_at, value);
     }
     Ok(page)
 }

@@ -28,7 +28,7 @@ use super::descriptor::RangeDescriptor;
 use super::group_state::put_group_state;
 use super::log_base::LogBase;
 use crate::command::Split;
-use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, log_base_key};
+use crate::store::db::keys::{NEVER, RowRange, data_and_timer_row_ranges, log_base_key};
 use crate::store::db::keyspace::{Keyspace, Keyspaces};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::lock_table::TxnLocks;
@@ -77,6 +77,7 @@ pub(in crate::store) fn execute_split(
         revision: split.group.into(),
         key: &split.key,
         value: &[],
+        expires_at: NEVER,
     };
     change_log.push(event, log_time);
     Some(split)

@@ -17,6 +17,7 @@ use super::lock_table::TxnLocks;
 use super::participant::write_item;
 use super::payload::{ItemState, TxnItem, decode_items};
 use crate::command::{Command, Commands, flag, kind};
+use crate::store::StoreError;
 use crate::store::apply::overlay::{self, Overlay};
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::apply::staged_data::StagedData;
@@ -80,6 +81,15 @@ impl KeyOwnership<'_> {
         }
     }
 
+    /// Like `StagedData::exists`, but also for an imported key whose value is not staged.
+    pub fn exists(self, data: &mut StagedData<'_>, key: &[u8]) -> Result<Option<bool>, StoreError> {
+        if self.first_imported_write.is_none() || self.can_access(data, key) {
+            return data.exists(key);
+        }
+        let imported = self.txn_locks.find_imported(key, self.term);
+        Ok(imported.and_then(|(.., item)| item.exists()))
+    }
+
     /// Converts `time` from this group's TTL time (the replicated clock for expiry) to the TTL
     /// time of the participant that owns `key`. Returns it unchanged for a local key.
     pub fn to_participant_time(self, clock: ExpiryClock, key: &[u8], time: u64) -> u64 {
@@ -98,9 +108,9 @@ impl KeyOwnership<'_> {
         data: &mut StagedData<'_>,
         command: &Command<'_>,
     ) -> Option<Outcome> {
-        // A put or delete does not read the key, unless it must return the previous value.
-        let is_blind_write =
-            matches!(command.kind, kind::PUT | kind::DELETE) && command.flags & flag::PREVIOUS == 0;
+        // A put or delete does not read the key, unless it needs the previous value or TTL.
+        let is_blind_write = matches!(command.kind, kind::PUT | kind::DELETE)
+            && command.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
         if is_blind_write || command.key.is_empty() || self.can_access(data, command.key) {
             return None;
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
 use super::payload::{
     ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, decode_items,
-    decode_lock_requests,
+    decode_lock_requests, wants,
 };
 use crate::command::Command;
 use crate::store::StoreError;
@@ -37,17 +37,21 @@ pub(in crate::store) fn prepare(
     let lock_id = LockId::new(group, command.number as u32, revision);
     let key_range = data.key_range;
     let (mut read_set, mut count) = (Vec::new(), 0);
-    for (key, wants_value) in
+    for (key, wanted) in
         decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
     {
         if txn_locks.is_locked(key) {
             return Ok(None);
         }
+        let wants_value = wanted & wants::VALUE != 0;
         // The read counts towards `budget`. If the key was written recently, `current` only
         // points into `overlay`, the unwritten values, and `stored` fetches it from there.
         let current = wants_value.then(|| data.read_and_charge(key)).transpose()?;
         let mut item = match &current {
             Some(current) => TxnItem::from_stored(key, current.stored(data.overlay)),
+            None if wanted & wants::EXISTENCE != 0 => {
+                TxnItem::from_existence(key, data.exists(key)?)
+            }
             None => TxnItem::key_only(key),
         };
         item.stored.expires_at = data.clock.deadline(item.stored.expires_at);

@@ -47,7 +47,8 @@ impl LockId {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ItemState {
-    /// The key is locked, but its value was not requested.
+    /// The key is locked, but its value was not requested. The revision is 1 if the key is known to
+    /// exist, and otherwise 0.
     Unread,
     Absent,
     Present,
@@ -76,6 +77,24 @@ impl<'p> TxnItem<'p> {
                 expires_at: NEVER,
                 bytes: &[],
             },
+        }
+    }
+
+    /// Returns an item that tells at most whether its key exists.
+    pub(super) fn from_existence(key: &'p [u8], exists: Option<bool>) -> TxnItem<'p> {
+        let mut item = TxnItem::key_only(key);
+        match exists {
+            Some(true) => item.stored.revision = 1,
+            Some(false) => item.state = ItemState::Absent,
+            None => {}
+        }
+        item
+    }
+
+    pub(super) fn exists(&self) -> Option<bool> {
+        match self.state {
+            ItemState::Unread => (self.stored.revision != 0).then_some(true),
+            state => Some(state != ItemState::Absent),
         }
     }
 
@@ -202,17 +221,23 @@ impl<'p> TxnPayload<'p> {
     }
 }
 
-/// Decodes the keys that a prepare command requests, as (key, whether its value is wanted). Each is
-/// encoded as `| wants value u8 | key length u16 | key |`. Stops at the first key that is malformed
+/// The bits that tell what a coordinator needs to know about a key that it locks.
+pub(super) mod wants {
+    pub const VALUE: u8 = 1;
+    pub const EXISTENCE: u8 = 2;
+}
+
+/// Decodes the keys that a prepare command requests, each with its `wants` bits. A request is
+/// encoded as `| wants u8 | key length u16 | key |`. Stops at the first key that is malformed
 /// or out of order.
-pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
+pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], u8)> {
     let mut previous_key: &[u8] = &[];
     std::iter::from_fn(move || {
-        let (&[wants_value, low, high], rest) = bytes.split_first_chunk()?;
+        let (&[wanted, low, high], rest) = bytes.split_first_chunk()?;
         let (key, rest) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
         let is_valid = key > previous_key && key.len() <= KEY_BYTES_MAX;
         (bytes, previous_key) = (rest, key);
-        is_valid.then_some((key, wants_value != 0))
+        is_valid.then_some((key, wanted))
     })
 }
 

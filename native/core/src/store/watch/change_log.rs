@@ -22,10 +22,11 @@ use crate::store::apply::overlay::Overlay;
 use crate::store::apply::results::ResultBuilder;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, change_log_page_key,
+    CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, NEVER, change_log_page_key,
     group_prefix,
 };
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::encode::{append_expiry, expiry_bytes};
 use crate::store::{KeyRange, StoreError};
 
 /// The page size as a `u64`, for arithmetic on positions.
@@ -34,6 +35,9 @@ pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>(
 
 /// Stored as the offset of a page's first change if no change begins in that page.
 const NO_CHANGE_BEGINS: u16 = u16::MAX;
+
+/// A flag in `ChangeHeader.kind`: an expiry time follows the value.
+pub(super) const HAS_TTL: u8 = 1 << 7;
 
 /// The values of `ChangeHeader.kind`.
 pub(in crate::store) mod change {
@@ -63,17 +67,19 @@ pub(in crate::store) struct Change<'c> {
     pub revision: u64,
     pub key: &'c [u8],
     pub value: &'c [u8],
+    /// `NEVER`, except in a put of a key with a TTL.
+    pub expires_at: u64,
 }
 
 impl Change<'_> {
     pub fn encoded_len(&self) -> usize {
-        CHANGE_HEADER_BYTES + self.key.len() + self.value.len()
+        CHANGE_HEADER_BYTES + self.key.len() + self.value.len() + expiry_bytes(self.expires_at)
     }
 
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
         let header = ChangeHeader::new(
-            self.kind,
+            self.kind | if self.expires_at == NEVER { 0 } else { HAS_TTL },
             self.cause,
             key_length,
             value_length,
@@ -84,6 +90,7 @@ impl Change<'_> {
         out.extend_from_slice(header_bytes);
         out.extend_from_slice(self.key);
         out.extend_from_slice(self.value);
+        append_expiry(out, self.expires_at);
     }
 }
 
@@ -372,11 +379,11 @@ impl ChangeCapture<'_> {
             return Ok(());
         }
         for write in &overlay.writes()[first_write..] {
-            let (kind, value) = match overlay.value_bytes(write.value) {
-                None => (change::DELETE, &[][..]),
+            let (kind, value, expires_at) = match overlay.value_bytes(write.value) {
+                None => (change::DELETE, &[][..], NEVER),
                 // A touch changes only the key's TTL.
-                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..]),
-                Some(value) => (change::PUT, value),
+                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..], NEVER),
+                Some(value) => (change::PUT, value, write.expires_at),
             };
             let change = Change {
                 kind,
@@ -384,6 +391,7 @@ impl ChangeCapture<'_> {
                 revision: write.revision,
                 key: overlay.key(write),
                 value,
+                expires_at,
             };
             *self.record_bytes += change.encoded_len();
             if self.no_slowdown && *self.record_bytes > NON_BLOCKING_BYTES_MAX {
@@ -406,6 +414,7 @@ impl ChangeCapture<'_> {
             revision,
             key,
             value,
+            expires_at: NEVER,
         };
         self.change_log.push(change, self.log_time);
     }

@@ -17,15 +17,17 @@
 use flatbuffers::FlatBufferBuilder;
 
 use super::change_log::{
-    CHANGE_HEADER_BYTES, Change, ChangeLogHead, STORED_PAGE_BYTES, change, parse_page,
+    CHANGE_HEADER_BYTES, Change, ChangeLogHead, HAS_TTL, STORED_PAGE_BYTES, change, parse_page,
 };
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::generated::command::eraft::command as fbs;
 use crate::store::db::keys::{
-    CHANGE_LOG_HEAD_TAG, PREFIX_BYTES, change_log_page_key, data_row_range_between, group_prefix,
+    CHANGE_LOG_HEAD_TAG, NEVER, PREFIX_BYTES, change_log_page_key, data_row_range_between,
+    group_prefix,
 };
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::clock::ExpiryClock;
 use crate::store::{ReadSnapshot, StoreError};
 
 /// The most bytes of changes or keys that are scanned for one page.
@@ -50,6 +52,7 @@ pub(in crate::store) fn read_change_page(
     }
     let mut page = ChangePageBuilder {
         request: parsed,
+        clock: snapshot.applied().clock(),
         position: parsed.position,
         next_unsent_key: parsed.next_unsent_key.to_vec(),
         changes: Vec::new(),
@@ -67,6 +70,7 @@ pub(in crate::store) fn read_change_page(
 
 struct ChangePageBuilder<'r> {
     request: ParsedChangeRequest<'r>,
+    clock: ExpiryClock,
     position: u64,
     next_unsent_key: Vec<u8>,
     changes: Vec<u8>,
@@ -150,8 +154,8 @@ impl ChangePageBuilder<'_> {
             if let Some(StoredValue {
                 revision,
                 bytes: value,
-                ..
-            }) = StoredValue::parse_if_live(row, snapshot.applied().clock())?
+                expires_at,
+            }) = StoredValue::parse_if_live(row, self.clock)?
             {
                 self.add(
                     Change {
@@ -160,6 +164,7 @@ impl ChangePageBuilder<'_> {
                         revision,
                         key,
                         value,
+                        expires_at,
                     },
                     /* position (none for an initial key) */ 0,
                 );
@@ -180,7 +185,13 @@ impl ChangePageBuilder<'_> {
         } else {
             change.value
         };
-        Change { value, ..change }.encode(position, &mut self.changes);
+        let expires_at = self.clock.to_log_time(change.expires_at);
+        let change = Change {
+            value,
+            expires_at,
+            ..change
+        };
+        change.encode(position, &mut self.changes);
     }
 
     fn finish(&self, log_end: u64, out: &mut Vec<u8>) {
@@ -247,17 +258,21 @@ impl<'v> ChangeLogReader<'v> {
                 .expect("read() returns the requested length"),
         );
         let key_length = usize::from(header.key_length());
-        let length = CHANGE_HEADER_BYTES + key_length + header.value_length() as usize;
+        let value_length = header.value_length() as usize;
+        let expiry_length = usize::from(header.kind() & HAS_TTL != 0) * size_of::<u64>();
+        let length = CHANGE_HEADER_BYTES + key_length + value_length + expiry_length;
         if header.position() != position || length > CHANGES_BYTES_MAX {
             return Err(StoreError::HistoryLost);
         }
-        let (key, value) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key_length);
+        let (key, rest) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key_length);
+        let (value, expiry) = rest.split_at(value_length);
         Ok(Change {
-            kind: header.kind(),
+            kind: header.kind() & !HAS_TTL,
             cause: header.cause(),
             revision: header.revision(),
             key,
             value,
+            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
         })
     }
 
