@@ -82,10 +82,28 @@ export async function outdatedLoaderFiles() {
   return Object.entries(files).filter(([path, text]) => readIfExists(join(ROOT, path)) !== text);
 }
 
+const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
+
+/** Replaces tsc's output for ts/client/tuple-layer.ts, which explains why. */
+async function bundleTupleLayer() {
+  const esbuild = await import('esbuild');
+  const { outputFiles } = await esbuild.build({
+    absWorkingDir: ROOT,
+    entryPoints: ['ts/client/tuple-layer.ts'],
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    // `assert` is the only module that the library requires.
+    banner: { js: "import nodeAssert from 'node:assert';\nconst require = () => nodeAssert;" },
+    footer: { js: `/*\n${licence('fdb-tuple')}*/` },
+    write: false,
+  });
+  writeIfChanged(join(BUILD, 'ts/client/tuple-layer.js'), outputFiles[0].text);
+}
+
 /** Bundles the web console and the charts of `eraft bench` into build/ts/console, with their libraries' licences. */
 async function bundleConsole() {
   const esbuild = await import('esbuild');
-  const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
   await esbuild.build({
     absWorkingDir: join(ROOT, 'ts/console'),
     entryPoints: ['console.tsx', 'console.css', 'index.html', 'icon.svg', 'bench-report.ts', 'bench-report.css'],
@@ -124,6 +142,7 @@ export async function build({ forTests = false } = {}) {
   if (!forTests) for (const [path, text] of await outdatedLoaderFiles()) writeFileSync(join(ROOT, path), text);
   await runPackage('tsc', ['-p', '.'], { show: true });
   removeOrphanedOutput();
+  await bundleTupleLayer();
   await bundleConsole();
 }
 

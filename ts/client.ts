@@ -32,6 +32,7 @@ export type {
   Whoami,
 } from './client/admin/users.js';
 export { Client, type ClientEvents, type ClientOptions, type ClientState } from './client/client.js';
+export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
 export type { Compaction } from './proto/backup-frames.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';

@@ -34,6 +34,7 @@ export type {
   Users,
   Whoami,
 } from './client/admin/users.js';
+export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
 export type { NodeOptions } from './embed/options.js';
 export type { RecoverOptions } from './embed/recovery.js';

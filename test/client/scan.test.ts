@@ -39,7 +39,7 @@ async function collect<T>(fixture: Fixture, items: AsyncIterable<T>): Promise<T[
   return all;
 }
 
-async function scanKeys(fixture: Fixture, options?: ScanOptions): Promise<string[]> {
+async function scanKeys(fixture: Fixture, options?: ScanOptions<string>): Promise<string[]> {
   return (await collect(fixture, fixture.kv.as('utf8', 'utf8').scan(options))).map((entry) => entry.key);
 }
 

@@ -25,7 +25,7 @@ import {
 const KEYS = ['a', 'b', 'f', 'g', 'm', 'n', 't', 'u'];
 const SPLITS = ['f', 'm', 't'];
 
-async function scanKeys(fixture: ShardedFixture, options?: ScanOptions): Promise<string[] | undefined> {
+async function scanKeys(fixture: ShardedFixture, options?: ScanOptions<string>): Promise<string[] | undefined> {
   const { value, error } = await collectAll(fixture, fixture.text.scan(options));
   assert.equal(error, undefined);
   return value?.map(({ key }) => key);

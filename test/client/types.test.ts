@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, Condition, Entry, KeyValue, Operation, SwapResult, WriteResult } from '../../ts/client.js';
+import { codecs } from '../../ts/client.js';
 
 /** The type in which the API returns binary keys and values. */
 type Raw = Uint8Array<ArrayBuffer>;
@@ -17,12 +18,12 @@ export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   assertSameType<typeof bytes, Raw | undefined>(true);
   // `as` selects the encodings in which keys and values are returned.
   const text = kv.as('utf8', 'utf8');
-  const value = await text.get(new Uint8Array(1));
+  const value = await text.get('b');
   assertSameType<typeof value, string | undefined>(true);
   const mixed = kv.as('utf8', 'bytes');
   const entry = await mixed.getEntry('k');
   assertSameType<typeof entry, Entry<string, Raw> | undefined>(true);
-  const many = await text.getMany(['a', new Uint8Array(1)]);
+  const many = await text.getMany(['a', 'b']);
   assertSameType<typeof many, (Entry<string, string> | undefined)[]>(true);
   const writeResult = await text.put('k', 'v', { previous: true, timeoutMs: 5, signal: undefined });
   assertSameType<typeof writeResult, WriteResult<Entry<string, string>>>(true);
@@ -69,6 +70,33 @@ export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   client.on('error', () => undefined);
   // @ts-expect-error entries are read-only
   if (entry) entry.revision = 5;
+}
+
+/** This function is only type-checked, and never called. */
+export async function codecTypeChecks(client: Client): Promise<void> {
+  type Order = { total: number };
+  const orders = client.namespace('order/').as(codecs.tuple<[string, number]>(), codecs.json<Order>());
+  const { entries } = await orders.scan({ prefix: ['ada'] }).page();
+  assertSameType<typeof entries, readonly Entry<[string, number], Order>[]>(true);
+  const order = await client.transaction((tx) => tx.with(orders).get(['ada', 1]));
+  assertSameType<typeof order, Order | undefined>(true);
+  const bytes = await orders.transaction((tx) => tx.with(client).get('k'));
+  assertSameType<typeof bytes, Raw | undefined>(true);
+  const parsed = await client.as('utf8', codecs.json(Number)).get('k');
+  assertSameType<typeof parsed, number | undefined>(true);
+
+  // @ts-expect-error the value has the wrong type
+  await orders.put(['ada', 1], { total: '1' });
+  // @ts-expect-error only a bound may be a part of a key
+  await orders.get(['ada']);
+  // @ts-expect-error the element has the wrong type
+  orders.scan({ prefix: [1] });
+  // @ts-expect-error operations are typed too
+  await orders.transact([{ put: ['ada', 1], value: 'text' }]);
+  // @ts-expect-error and so are the writes of a callback
+  await client.transaction((tx) => tx.with(orders).put('key', { total: 1 }));
+  // @ts-expect-error a text handle does not accept bytes
+  await client.as('utf8', 'utf8').put('k', new Uint8Array(1));
 }
 
 test('the public types accept valid uses and reject invalid ones', () => {

@@ -30,7 +30,8 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       for (let i = 0; i < 50; i++) {
         const value = `${i}`.repeat(i % 5 === 0 ? 100_000 : i); // A background thread applies large values.
         await kv.put('é', value);
-        for (let attempt = 0; attempt < 2; attempt++) assert.equal(await kv.get(Buffer.from('é')), value);
+        for (let attempt = 0; attempt < 2; attempt++)
+          assert.equal(await kv.as('bytes', 'utf8').get(Buffer.from('é')), value);
       }
       await kv.put('a', '1');
       await kv.getEntry('a');

@@ -16,11 +16,14 @@ test(
       await using store = await Store.open({ dir });
       const kv = store.as('utf8', 'utf8');
       const keys = ['a', 'b'];
-      for (const key of keys) await kv.put(key, Uint8Array.of(0xff));
+      for (const key of keys) await store.put(key, Uint8Array.of(0xff));
       const failing = kv.transact([{ put: 'a', value: '' }], { when: keys.map((key) => ({ key, exists: false })) });
       const nextWrite = kv.increment('n', 7);
       await assert.rejects(failing, { outcome: 'not-applied' });
-      await assert.rejects(failing, goldenError('failed condition on a value that is not UTF-8', 'ERAFT_BAD_REQUEST'));
+      await assert.rejects(
+        failing,
+        goldenError('failed condition on a value that is not UTF-8', 'ERAFT_DECODE_FAILED'),
+      );
       assert.equal((await nextWrite).value, 7);
     }),
 );

@@ -241,7 +241,7 @@ export class Workload {
     return {
       input,
       call: async (store) => {
-        const result = await store.transact(changes as Operation[], { when });
+        const result = await store.transact(changes as Operation<string, string>[], { when });
         if (result.ok) this.#lastTransaction = { keys: [...keysWrittenBy(input)], revision: result.revision };
         return toTransactOutput(result);
       },

@@ -1,6 +1,6 @@
 // Bulk operations for the adapters. They accept any number of keys in any shards, and are not atomic.
 import { EraftError } from '../base/errors.js';
-import type { Bytes, KeyValue } from '../client/key-value.js';
+import type { Input, KeyValue } from '../client/key-value.js';
 
 /**
  * The number of calls that are issued together and so share a batch. This many fit in a client's queue even with the
@@ -45,8 +45,8 @@ function asPartialFailure(cause: unknown): unknown {
  */
 export function putWithTtl<K, V>(
   kv: KeyValue<K, V>,
-  key: Bytes,
-  value: Bytes,
+  key: Input<K>,
+  value: Input<V>,
   ttlMs: number | undefined,
 ): Promise<unknown> {
   return kv.put(key, value, !ttlMs || ttlMs > Number.MAX_SAFE_INTEGER ? {} : { ttlMs: Math.max(1, Math.ceil(ttlMs)) });

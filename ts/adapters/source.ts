@@ -3,19 +3,19 @@
 // ts/adapters exposes any KeyValue through the interfaces of other libraries: level.ts, keyv.ts and unstorage.ts, each
 // of which is an entry point of the package. The adapters do nothing that an application could not do itself. They may
 // import ts/client and ts/base, and never load the native addon.
-import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
+import type { Decoded, EncodingName, KeyValue } from '../client/key-value.js';
 
 /**
  * The store that an adapter uses. Either an open `Store` or `Client`, which the caller must close; or a function that
  * opens one, which the adapter calls on first use and whose result the adapter closes.
  */
-export type Source = KeyValue<unknown, unknown> | (() => Promise<KeyValue<unknown, unknown>>);
+export type Source = Pick<KeyValue, 'as'> | (() => Promise<Pick<KeyValue, 'as'>>);
 
 /** Opens an adapter's store on first use, and returns it with the adapter's key and value encodings. */
 export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName> {
   readonly #source: Source;
   readonly #encodings: readonly [KeyEncoding, ValueEncoding];
-  #opened: Promise<KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>> | undefined;
+  #opened: Promise<KeyValue<Decoded<KeyEncoding>, Decoded<ValueEncoding>>> | undefined;
 
   /** @throws TypeError if `source` is neither a store nor a function. */
   constructor(source: Source, keyEncoding: KeyEncoding, valueEncoding: ValueEncoding) {
@@ -26,7 +26,7 @@ export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends E
   }
 
   /** Returns the store, opening it if necessary. After a failure or `close`, the next call opens it again. */
-  open(): Promise<KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>> {
+  open(): Promise<KeyValue<Decoded<KeyEncoding>, Decoded<ValueEncoding>>> {
     if (this.#opened !== undefined) return this.#opened;
     const source = this.#source;
     const opened = Promise.resolve(typeof source === 'function' ? source() : source).then((store) =>

@@ -32,7 +32,8 @@ export function assertBytes(value: unknown, argumentName: string): asserts value
   }
 }
 
-function typeName(value: unknown): string {
+/** Names the type of a wrong argument in an error message. */
+export function typeName(value: unknown): string {
   if (value === null) return 'null';
   if (typeof value !== 'object') return typeof value;
   return value.constructor?.name ?? 'object';

@@ -80,6 +80,10 @@ export const ERRORS = {
   ERAFT_LOCK_LOST: { wire: 16, retryable: false, outcome: 'none' },
   /** A cross-shard transaction has locked the key. `Client` and `Store` wait and retry automatically. */
   ERAFT_KEY_LOCKED: { wire: 19, retryable: true, outcome: 'not-applied' },
+  /** Other writes changed what a `transaction` had read, in every attempt until its `timeoutMs` had passed. */
+  ERAFT_CONFLICT: { wire: 90, retryable: true, outcome: 'not-applied' },
+  /** The callback of a `transaction` ran for longer than `timeoutMs`. */
+  ERAFT_DEADLINE_EXCEEDED: { wire: 91, retryable: true, outcome: 'not-applied' },
 
   // ---- Invalid requests
 
@@ -97,6 +101,11 @@ export const ERRORS = {
   ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' },
   /** `increment` found a stored value that is not an integer. */
   ERAFT_NOT_A_NUMBER: { wire: 26, retryable: false, outcome: 'not-applied' },
+  /**
+   * A handle's codec or schema rejected a stored key or value. The error's `key` is the stored key, and `cause` is the
+   * codec's exception.
+   */
+  ERAFT_DECODE_FAILED: { wire: 92, retryable: false, outcome: 'not-applied' },
   /** The result would be too large, such as a number beyond 2^53 or an appended value over the size limit. */
   ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' },
   /**
@@ -181,6 +190,8 @@ export interface ErrorDetails {
   readonly leader?: { readonly id: number; readonly address: string } | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard?: number | undefined;
+  /** The key that could not be decoded, or whose value could not be, including its namespace. */
+  readonly key?: Uint8Array | undefined;
   /** The number of keys that a `deleteRange` is known to have deleted before it failed. */
   readonly deletedCount?: number | undefined;
   /** The actual size in bytes, if a size limit was exceeded. */
@@ -216,6 +227,8 @@ export class EraftError extends Error {
   readonly leader: { readonly id: number; readonly address: string } | undefined;
   /** The shard whose keys a cross-shard transaction could not lock. */
   readonly shard: number | undefined;
+  /** The key that could not be decoded, or whose value could not be, including its namespace. */
+  readonly key: Uint8Array | undefined;
   /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
@@ -231,6 +244,7 @@ export class EraftError extends Error {
     this.code = code;
     this.leader = details.leader;
     this.shard = details.shard;
+    this.key = details.key;
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
     this.deletedCount = details.deletedCount;

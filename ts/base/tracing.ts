@@ -3,7 +3,6 @@
 //
 // A call is traced before it is batched with other calls, because only then is the caller's async context still active.
 import { tracingChannel } from 'node:diagnostics_channel';
-import type { Bytes } from './bytes.js';
 
 /**
  * The context object of the `eraft:call` tracing channel, which reports calls to eraft's API. All events of one call
@@ -23,7 +22,7 @@ export interface TracedCall {
   /** The name of the method. A scan reports one call per page. */
   readonly operation: string;
   /** The key of a single-key call, exactly as it was passed: neither validated nor copied. Otherwise undefined. */
-  readonly key: Bytes | undefined;
+  readonly key: unknown;
   /** The reason why the call failed. Set from the `error` event onward. */
   readonly error?: unknown;
 }
@@ -79,7 +78,7 @@ export const HTTP_CHANNEL = tracingChannel('eraft:http') as unknown as TypedTrac
 export function traced<A, T>(
   source: TraceSource,
   operation: string,
-  key: Bytes | undefined,
+  key: unknown,
   fn: (argument: A) => Promise<T>,
   argument?: A,
 ): Promise<T> {

@@ -12,7 +12,7 @@ import { UserAdmin, type Users } from './admin/users.js';
 import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';
 import type { ClientTransport, TransportLimits } from './client-transport.js';
-import { createCodec } from './codec.js';
+import { RAW_ENTRIES } from './entry-codec.js';
 import type { CallOptions, Encoding } from './key-value.js';
 import { LockClient } from './lock.js';
 import { InflightLimiter, type Lane, PipelinePool } from './pipeline.js';
@@ -23,6 +23,8 @@ import { ReadRouter } from './reads/router.js';
 import { Scanner } from './reads/scan.js';
 import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
+import { TransactionBackend } from './transaction/backend.js';
+import { TransactionRunner } from './transaction/runner.js';
 import { TypedHandle } from './typed-handle.js';
 import { ChangeLogClient } from './watch/change-log.js';
 import { ChangePoller } from './watch/poller.js';
@@ -103,7 +105,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   /** @internal */
   constructor(options: KeyValueClientOptions) {
     const { services, admin, extension } = createComponents(options);
-    super(services, createCodec('bytes', 'bytes'));
+    super(services, RAW_ENTRIES);
     this.#admin = admin;
     this.#extension = extension;
     this.cluster = new ClusterAdmin(admin);
@@ -196,6 +198,8 @@ function createComponents(options: KeyValueClientOptions) {
   const reads = new ReadRouter(readPipelines, crossShard, readBacklog, shardMap, pending, turn);
   const cachedReads = options.readCached && new CachedReads(options.readCached);
   const scanner = new Scanner(channel, singleRequests, shardMap, lifecycle, clock, timeoutMs, traceSource);
+  const backend = new TransactionBackend(reads, writes, scanner, lifecycle, turn);
+  const transactions = new TransactionRunner(backend, lifecycle, keepAliveClock, random, timeoutMs);
 
   const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random);
   const poller = new ChangePoller(changeLog, shardMap, clock, random);
@@ -218,6 +222,7 @@ function createComponents(options: KeyValueClientOptions) {
       reads,
       cachedReads,
       writes,
+      transactions,
       scanner,
       watcher,
       locks,

@@ -9,8 +9,7 @@ export type { Bytes } from '../base/bytes.js';
 export type { ClusterStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/status.js';
 
 /**
- * Maps each encoding name to the type in which keys or values are returned. With `utf8`, reading bytes that are not
- * valid UTF-8 causes a `TypeError`.
+ * Maps the name of each built-in encoding to the type of its keys or values.
  *
  * With `bytes`, results are plain `Uint8Array`s that eraft never modifies. Results of up to 1 KiB may share an
  * `ArrayBuffer` of at most 4 KiB, which stays allocated while any of them is referenced; larger results have their own
@@ -21,9 +20,55 @@ export type Encoding = {
   utf8: string;
   /** Raw bytes, as a `Uint8Array`. */
   bytes: OwnedBytes;
+  /** Any JSON value. {@link codecs | codecs.json} gives it a type or a schema. */
+  json: unknown;
+  /** An array that sorts element by element. {@link codecs | codecs.tuple} gives it a more specific type. */
+  tuple: Tuple;
 };
-/** The name of an encoding: `'utf8'` or `'bytes'`. See {@link KeyValue.as}. */
+/** The name of a built-in encoding. See {@link KeyValue.as}. */
 export type EncodingName = keyof Encoding;
+
+/** A composite key. Elements of different types sort in this order: null, bytes, string, bigint, number, boolean. */
+export type Tuple = readonly (string | number | bigint | boolean | null | Uint8Array)[];
+
+/**
+ * Converts keys or values of type `T` to bytes and back. Keys sort by their encoded bytes.
+ *
+ * @example
+ * const dates: Codec<Date> = {
+ *   encode: (date) => date.toISOString(),
+ *   decode: (bytes) => new Date(Buffer.from(bytes).toString()),
+ * };
+ * await client.as('utf8', dates).put('started', new Date());
+ */
+export interface Codec<T> {
+  /** Returns the bytes to store. If it throws, the call rejects with a `TypeError` and nothing is written. */
+  encode(value: T): Bytes;
+  /** Converts stored bytes, which it may keep. If it throws, the call rejects with `ERAFT_DECODE_FAILED`. */
+  decode(bytes: OwnedBytes): T;
+  /**
+   * Returns the exclusive end of the keys that a `prefix` option matches. Default: it matches all keys that start with
+   * the bytes of `encode(prefix)`.
+   */
+  prefixEnd?(prefix: T): Bytes;
+}
+
+/**
+ * Validates JSON values synchronously: a function that returns the value or throws, or a
+ * [Standard Schema](https://standardschema.dev), such as one of Zod, Valibot or ArkType.
+ */
+export type Schema<T> =
+  | { readonly '~standard': { validate(value: unknown): unknown; readonly types?: { readonly output: T } | undefined } }
+  | ((value: unknown) => T);
+
+/** The type of the keys or values that an argument of {@link KeyValue.as} selects. */
+export type Decoded<C> = C extends EncodingName ? Encoding[C] : C extends Codec<infer T> ? T : never;
+
+/** What a handle accepts where it returns `T`. A handle that returns bytes also accepts strings. */
+export type Input<T> = T | (T extends Uint8Array ? Bytes : never);
+
+/** A bound of a range of keys. For tuple keys, it may be the first elements of a key. */
+export type Bound<K> = Input<K> | (K extends readonly unknown[] ? Readonly<Partial<K>> : never);
 
 /** A key with its value and revision. */
 export interface Entry<K, V> {
@@ -73,31 +118,40 @@ export interface ReadOptions extends CallOptions {
 }
 
 /**
- * Options for {@link KeyValue.scan}. A key must satisfy all bounds that are given; without bounds, all keys match. Keys
+ * A range of keys. A key must satisfy all bounds that are given; without bounds, all keys match. Keys
  * are compared as unsigned bytes, which differs from JavaScript's `<` for some strings. Each bound has at most 4,096
  * bytes.
  */
-export interface ScanOptions extends ReadOptions {
+export interface KeyRange<K = Bytes> {
   /** Only keys that start with this prefix. */
-  prefix?: Bytes;
+  prefix?: Bound<K>;
   /** Only keys greater than or equal to this one. */
-  gte?: Bytes;
+  gte?: Bound<K>;
   /** Only keys greater than this one. */
-  gt?: Bytes;
+  gt?: Bound<K>;
   /** Only keys less than this one. */
-  lt?: Bytes;
+  lt?: Bound<K>;
   /** Only keys less than or equal to this one. */
-  lte?: Bytes;
+  lte?: Bound<K>;
+}
+
+/** Options for {@link KeyValue.scan}. */
+export interface ScanOptions<K = Bytes> extends KeyRange<K>, ReadOptions {
   /** Iterates in descending key order. */
   reverse?: boolean;
-  /** The maximum number of entries. Default: no limit. */
+  /** The maximum number of entries. Default: no limit, or 100 for {@link Scan.page}. */
   limit?: number;
+  /**
+   * Continues after the {@link Page} that carried this cursor, which must come from a scan of the same keys in the same
+   * direction. A cursor cannot widen the range, so it may come from an untrusted caller. Null starts at the beginning.
+   */
+  cursor?: string | null | undefined;
   /**
    * The maximum size in bytes of one page, the entries that a scan fetches in one request. Up to 4 MiB. Default: 256
    * KiB.
    */
   pageBytes?: number;
-  /** Skips loading the values, which are returned empty. */
+  /** Skips loading the values, which are returned empty for text and bytes, and as undefined for other codecs. */
   keysOnly?: boolean;
   /**
    * Reads all pages from one point-in-time snapshot. By default, each page shows the data at the time when it is
@@ -111,11 +165,41 @@ export interface ScanOptions extends ReadOptions {
   snapshot?: boolean;
 }
 
-/** Options for {@link KeyValue.snapshot}. The bounds are those of {@link ScanOptions}. */
-export type SnapshotOptions = Pick<ScanOptions, 'prefix' | 'gte' | 'gt' | 'lt' | 'lte'> & CallOptions;
+/** The entries of a range, each of type `T`. See {@link KeyValue.scan}. */
+export interface Scan<T> extends AsyncIterable<T> {
+  /** Yields the same entries in non-empty arrays, one for each response from the cluster. */
+  pages(): AsyncIterable<readonly T[]>;
+  /**
+   * Reads the first `limit` entries, and returns them with a cursor for the rest. If `pageBytes` is given, it also limits
+   * the total size of their keys and values, except for the first entry.
+   *
+   * @throws `TypeError` or `RangeError` if the scan's `cursor` is damaged or belongs to another scan.
+   * @example
+   * const first = await kv.scan({ prefix: 'user/', limit: 20 }).page();
+   * if (first.cursor) await kv.scan({ prefix: 'user/', limit: 20, cursor: first.cursor }).page();
+   */
+  page(): Promise<Page<T>>;
+}
+
+/** The result of {@link Scan.page}. */
+export interface Page<T> {
+  /** The entries, in scan order. */
+  readonly entries: readonly T[];
+  /**
+   * The {@link ScanOptions.cursor} of the next page, or undefined after the last page. It is safe in a URL, works on any
+   * node and never expires. It is not encrypted, and reveals the last key of this page.
+   */
+  readonly cursor: string | undefined;
+}
+
+/** Options for {@link KeyValue.deleteRange}. */
+export type DeleteRangeOptions<K = Bytes> = KeyRange<K> & Pick<ScanOptions, 'reverse' | 'limit'> & CallOptions;
+
+/** Options for {@link KeyValue.snapshot}. */
+export type SnapshotOptions<K = Bytes> = KeyRange<K> & CallOptions;
 
 /** A point-in-time view of a range of keys, whose entries have the type `T`. See {@link KeyValue.snapshot}. */
-export interface Snapshot<T> {
+export interface Snapshot<T, K = Bytes> {
   /**
    * Like {@link KeyValue.scan}, but reads the snapshot. Keys outside the snapshot's range are not returned. Any number
    * of scans may read the same snapshot.
@@ -123,9 +207,7 @@ export interface Snapshot<T> {
    * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if the snapshot is closed, has not been read for
    *   `readSnapshotIdleMs` (10 seconds before its first read), or is on a node that has become unreachable.
    */
-  scan(
-    options?: Omit<ScanOptions, 'snapshot' | 'consistency' | 'minRevision'>,
-  ): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  scan(options?: Omit<ScanOptions<K>, 'snapshot' | 'consistency' | 'minRevision'>): Scan<T>;
   /** Releases the snapshot. Further calls have no effect. */
   close(): void;
 }
@@ -159,9 +241,9 @@ export interface TtlOptions {
  * Options for {@link KeyValue.watch}. Give either `key` or a range as in `scan`; with neither, all keys are watched.
  * `timeoutMs` applies only to starting the watch.
  */
-export interface WatchOptions extends CallOptions, Pick<ScanOptions, 'prefix' | 'gte' | 'gt' | 'lt' | 'lte'> {
+export interface WatchOptions<K = Bytes> extends CallOptions, KeyRange<K> {
   /** Watches only this key. Cannot be combined with a range. */
-  key?: Bytes;
+  key?: Input<K>;
   /**
    * Starts with a `put` event for every existing key, followed by a `ready` event. No change is missed in between. If
    * the watch later falls too far behind, it emits `reset` and sends all keys again instead of failing.
@@ -214,7 +296,7 @@ export interface Watch<K, V> extends AsyncIterable<Change<K, V>> {
 }
 
 /** Options for {@link KeyValue.lock}. */
-export interface LockOptions {
+export interface LockOptions<V = Bytes> {
   /**
    * A holder loses the lock, and a waiter its place in the queue, after this many milliseconds without a renewal. At
    * least 100. Default: 10,000.
@@ -222,9 +304,9 @@ export interface LockOptions {
   ttlMs?: number | undefined;
   /**
    * The value of the lock's key while it is held, as returned by {@link KeyValue.holder} and seen by watches. Default:
-   * empty.
+   * empty, or null for JSON. It is required if the handle has a schema or another codec for values.
    */
-  value?: Bytes | undefined;
+  value?: Input<V> | undefined;
   /** Cancels the wait for the lock. If the lock is already held, aborting releases it. */
   signal?: AbortSignal | undefined;
   /** How long to wait for the lock, in milliseconds. Default: no limit. */
@@ -260,20 +342,27 @@ export interface Lock extends AsyncDisposable {
  * A condition on one key, for `compareAndSwap` and `transact`. It has exactly one of these fields:
  *
  * - `revision`: the key has this revision. Zero means that the key does not exist.
- * - `value`: the key exists and has this value.
+ * - `value`: the key exists and has this value. The encoded bytes are compared.
  * - `exists`: the key exists (true) or does not exist (false).
  */
-export type Condition = { key: Bytes } & ({ revision: number } | { value: Bytes } | { exists: boolean });
+export type KeyCondition<K = Bytes, V = Bytes> = { key: Input<K> } & (
+  | { revision: number }
+  | { value: Input<V> }
+  | { exists: boolean }
+);
+
+/** A condition for `transact`: a {@link KeyCondition}, or a range that must contain exactly `count` keys. */
+export type Condition<K = Bytes, V = Bytes> = KeyCondition<K, V> | (KeyRange<K> & { count: number });
 
 /**
  * One write in a transaction. The field `put`, `append`, `delete` or `increment` holds the key, and the operation
  * behaves like the {@link KeyValue} method of that name.
  */
-export type Operation =
-  | ({ put: Bytes; value: Bytes } & TtlOptions)
-  | { append: Bytes; value: Bytes }
-  | { delete: Bytes }
-  | ({ increment: Bytes; by: number } & Pick<TtlOptions, 'ttlMs'>);
+export type Operation<K = Bytes, V = Bytes> =
+  | ({ put: Input<K>; value: Input<V> } & TtlOptions)
+  | { append: Input<K>; value: Input<V> }
+  | { delete: Input<K> }
+  | ({ increment: Input<K>; by: number } & Pick<TtlOptions, 'ttlMs'>);
 
 /** The result of `put` or `delete`. */
 export interface WriteResult<T> {
@@ -309,28 +398,71 @@ export type TransactionResult<T> =
 /** The result of `compareAndSwap`: a {@link TransactionResult} without `results`. */
 export type SwapResult<T> = { ok: true; revision: number } | Extract<TransactionResult<T>, { ok: false }>;
 
+/** Options for {@link Transaction.scan}. */
+export type TransactionScanOptions<K = Bytes> = KeyRange<K> & Pick<ScanOptions, 'reverse' | 'limit'>;
+
+/**
+ * The argument of a {@link KeyValue.transaction} callback. Reads see the transaction's earlier writes. Writes are
+ * buffered until the callback returns, so they need no `await`. An invalid argument causes a `TypeError` or
+ * `RangeError`, and so does any call after the callback has ended.
+ */
+export interface Transaction<K = Encoding['bytes'], V = Encoding['bytes']> {
+  /** Reads the value of `key`, or `undefined` if the key does not exist. */
+  get(key: Input<K>): Promise<V | undefined>;
+  /** Reads the entry of `key`. Its revision is 0 if this transaction has written the key. */
+  getEntry(key: Input<K>): Promise<Entry<K, V> | undefined>;
+  /** Reads several keys in one request. Returns one entry per key; `undefined` for a key that does not exist. */
+  getMany(keys: readonly Input<K>[]): Promise<(Entry<K, V> | undefined)[]>;
+  /** Checks whether `key` exists. */
+  has(key: Input<K>): Promise<boolean>;
+  /**
+   * Iterates over a range. A concurrent insertion, change or deletion in the part that was iterated is a conflict. The
+   * iteration does not see writes that the transaction makes after it has started.
+   */
+  scan(options?: TransactionScanOptions<K>): AsyncIterable<Entry<K, V>>;
+  /** Stores `value` under `key`, as {@link KeyValue.put} does. */
+  put(key: Input<K>, value: Input<V>, options?: TtlOptions): void;
+  /** Deletes `key`, if it exists. */
+  delete(key: Input<K>): void;
+  /** Adds `by` (default: 1) to the integer at `key`. It does not read the key, so concurrent increments do not conflict. */
+  increment(key: Input<K>, by?: number): void;
+  /**
+   * Returns this transaction with the namespace and codecs of `handle`, which must belong to the same store or client.
+   *
+   * @example
+   * const counters = kv.namespace('counter/');
+   * await kv.transaction((tx) => {
+   *   tx.put('user/3', 'Edsger');
+   *   tx.with(counters).increment('users');
+   * });
+   */
+  with<OtherK, OtherV>(handle: KeyValue<OtherK, OtherV>): Transaction<OtherK, OtherV>;
+}
+
 /**
  * A replicated, ordered key-value store.
  *
- * Keys have 1 to 4,096 bytes and values up to 1 MiB. Both may be passed as a `Uint8Array` or as a string, which is
- * stored as UTF-8. Arguments are copied before the call returns. A write resolves once it is durable on a quorum. Calls
- * made in the same event-loop turn are sent as a batch, and writes to one key are applied in call order.
+ * Keys have 1 to 4,096 bytes and values up to 1 MiB. `Store` and `Client` accept both as a `Uint8Array` or as a string,
+ * which is stored as UTF-8; {@link KeyValue.as} selects other types. Arguments are copied before the call returns. A
+ * write resolves once it is durable on a quorum. Calls made in the same event-loop turn are sent as a batch, and writes
+ * to one key are applied in call order.
  *
  * While a call is pending, eraft resends a lost write automatically and never applies it twice. An empty value is
  * different from a missing key. Reads and writes reject unknown options.
  *
- * Methods never throw synchronously, except for `as`. They reject with a `TypeError` or `RangeError` for an invalid
- * argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are common to all
- * methods:
+ * Methods never throw synchronously, except for `as` and `namespace`. They reject with a `TypeError` or `RangeError`
+ * for an invalid argument, and otherwise with an {@link EraftError} (see docs/reference/errors.md). These codes are
+ * common to all methods:
  *
  * - `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE`, `ERAFT_VALUE_TOO_LARGE`: a size limit was violated.
+ * - `ERAFT_DECODE_FAILED`: the handle's codec rejected stored data. The error names the key.
  * - `ERAFT_UNAVAILABLE`, `ERAFT_OVERLOADED`, `ERAFT_READ_TIMEOUT`: nothing was changed, and it is safe to retry.
  * - `ERAFT_TIMEOUT`, `ERAFT_OUTCOME_UNKNOWN`: the write may have been applied. Read the key before you retry.
  * - `ERAFT_ABORTED`, `ERAFT_CLOSED`: the call was cancelled. The error's `outcome` says whether a write may have been
  *   applied.
  *
- * @typeParam K - The type of returned keys.
- * @typeParam V - The type of returned values.
+ * @typeParam K - The type of keys.
+ * @typeParam V - The type of values.
  * @typeParam T - The type of returned entries.
  */
 export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entry<K, V>> extends AsyncDisposable {
@@ -342,7 +474,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const name = await kv.get('user/1');
    */
-  get(key: Bytes, options?: ReadOptions): Promise<V | undefined>;
+  get(key: Input<K>, options?: ReadOptions): Promise<V | undefined>;
   /**
    * Reads the value of `key` together with its revision, which can be used in a condition.
    *
@@ -351,7 +483,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const entry = await kv.getEntry('user/1');
    * console.log(entry?.value, entry?.revision);
    */
-  getEntry(key: Bytes, options?: ReadOptions): Promise<T | undefined>;
+  getEntry(key: Input<K>, options?: ReadOptions): Promise<T | undefined>;
   /**
    * Reads several keys atomically, at one point in time. If they are in several shards, the read is linearizable even
    * with `consistency: 'stale'`. The same holds while a cross-shard transaction has locked one of the keys.
@@ -363,26 +495,26 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const [ada, grace] = await kv.getMany(['user/1', 'user/2']);
    */
-  getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(T | undefined)[]>;
+  getMany(keys: readonly Input<K>[], options?: ReadOptions): Promise<(T | undefined)[]>;
   /**
    * Checks whether `key` exists, without transferring its value.
    *
    * @example
    * if (await kv.has('user/1')) console.log('found');
    */
-  has(key: Bytes, options?: ReadOptions): Promise<boolean>;
+  has(key: Input<K>, options?: ReadOptions): Promise<boolean>;
   /**
    * Iterates over a range of keys in order, fetching one page at a time. Each iteration starts a new scan. Errors,
    * including invalid options, are thrown by the iteration.
    *
    * @param options - The range, direction and limit. Default: all keys. `timeoutMs` applies to each page.
-   * @returns An iterable of entries. Its `pages()` method yields the same entries in non-empty arrays.
+   * @returns An iterable of entries. For pagination, call its {@link Scan.page} method instead of iterating.
    * @throws {@link EraftError} `ERAFT_SNAPSHOT_LOST` if `options.snapshot` is set and the snapshot is lost. Start the
    *   scan again.
    * @example
    * for await (const { key, value } of kv.scan({ prefix: 'user/' })) console.log(key, value);
    */
-  scan(options?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  scan(options?: ScanOptions<K>): Scan<T>;
   /**
    * Takes a snapshot of a range of keys, as of an instant during this call. Use it to scan the same state several times;
    * for a single scan, `scan({ snapshot: true })` is simpler. If the range spans several shards, their writes pause
@@ -400,7 +532,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   snapshot.close();
    * }
    */
-  snapshot(options?: SnapshotOptions): Promise<Snapshot<T>>;
+  snapshot(options?: SnapshotOptions<K>): Promise<Snapshot<T, K>>;
   /**
    * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
    * once, and the changes of one key are delivered in order. Earlier writes that were not awaited may be delivered too.
@@ -416,7 +548,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   if (change.type === 'put') console.log(change.key, change.value);
    * }
    */
-  watch(options?: WatchOptions): Watch<K, V>;
+  watch(options?: WatchOptions<K>): Watch<K, V>;
   /**
    * Stores `value` under `key`, replacing any existing value.
    *
@@ -428,7 +560,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { revision } = await kv.put('session/7', 'ada', { ttlMs: 60_000 });
    */
-  put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<T>>;
+  put(key: Input<K>, value: Input<V>, options?: WriteOptions & TtlOptions): Promise<WriteResult<T>>;
   /**
    * Sets or removes the time to live of `key`, without changing its value or revision.
    *
@@ -437,7 +569,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const exists = await kv.touch('session/7', 60_000);
    */
-  touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean>;
+  touch(key: Input<K>, ttlMs: number | null, options?: CallOptions): Promise<boolean>;
   /**
    * Atomically appends `suffix` to the value of `key`. A missing key is created. An existing TTL is kept.
    *
@@ -446,7 +578,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { length } = await kv.append('log', 'one more line\n');
    */
-  append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }>;
+  append(key: Input<K>, suffix: Input<V>, options?: CallOptions): Promise<{ revision: number; length: number }>;
   /**
    * Atomically adds `by` to the decimal integer stored at `key`. A missing key counts as 0.
    *
@@ -459,7 +591,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const { value } = await kv.increment('visits');
    */
   increment(
-    key: Bytes,
+    key: Input<K>,
     by?: number,
     options?: CallOptions & Pick<TtlOptions, 'ttlMs'>,
   ): Promise<{ revision: number; value: number }>;
@@ -471,7 +603,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { previous } = await kv.delete('user/1', { previous: true });
    */
-  delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<T>>;
+  delete(key: Input<K>, options?: WriteOptions): Promise<WriteResult<T>>;
   /**
    * Deletes the keys in a range, which may have any size.
    *
@@ -490,9 +622,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { count } = await kv.deleteRange({ prefix: 'tmp/' });
    */
-  deleteRange(
-    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
-  ): Promise<{ revision: number; count: number }>;
+  deleteRange(options: DeleteRangeOptions<K>): Promise<{ revision: number; count: number }>;
   /**
    * Atomically stores `value` under `when.key` if the condition holds.
    *
@@ -504,7 +634,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const result = await kv.compareAndSwap({ key: 'owner', exists: false }, 'me');
    * if (!result.ok) console.log('owned by', result.failed[0]?.current?.value);
    */
-  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<SwapResult<T>>;
+  compareAndSwap(when: KeyCondition<K, V>, value: Input<V>, options?: CallOptions & TtlOptions): Promise<SwapResult<T>>;
   /**
    * Applies all operations atomically if all conditions hold, and otherwise applies none. The keys may be in different
    * shards; such a transaction takes longer, and needs all of its shards to be available.
@@ -532,9 +662,35 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * );
    */
   transact(
-    operations: readonly Operation[],
-    options?: CallOptions & { when?: readonly Condition[] },
+    operations: readonly Operation<K, V>[],
+    options?: CallOptions & { when?: readonly Condition<K, V>[] },
   ): Promise<TransactionResult<T>>;
+  /**
+   * Runs `callback` as a strictly serializable transaction, on keys in any shards. It holds no locks while the callback
+   * runs. If another write has changed what the callback read, the callback runs again after a backoff, so it must have
+   * no other side effects (optimistic concurrency control; Kung and Robinson, 1981).
+   *
+   * A run that is going to be repeated may see inconsistent data. If the callback throws, nothing is written, and the
+   * exception is propagated only if the reads before it were consistent.
+   *
+   * Each key that is read, each scan and each write counts towards the limits of {@link KeyValue.transact}: 16,383 in
+   * all, and 2 MiB of keys and written values.
+   *
+   * @param options.timeoutMs - The time after which no further read or commit is started. It is also the timeout of each
+   *   of them.
+   * @returns The result of the callback's last run.
+   * @throws {@link EraftError} `ERAFT_CONFLICT` or `ERAFT_DEADLINE_EXCEEDED` if the time is up, or
+   *   `ERAFT_BATCH_TOO_LARGE`. Nothing was written, unless the error's `outcome` is `'unknown'`. The callback never runs
+   *   again after a commit with an unknown outcome.
+   * @example
+   * const stock = client.as('utf8', codecs.json<number>());
+   * const isReserved = await stock.transaction(async (tx) => {
+   *   const count = (await tx.get('stock/tea')) ?? 0;
+   *   if (count > 0) tx.put('stock/tea', count - 1);
+   *   return count > 0;
+   * });
+   */
+  transaction<R>(callback: (tx: Transaction<K, V>) => R | PromiseLike<R>, options?: CallOptions): Promise<R>;
   /**
    * Acquires the distributed lock `name`. Waiters are served in FIFO order. Locks are not re-entrant.
    *
@@ -547,7 +703,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * await using lock = await kv.lock('report/lock');
    * await kv.transact([{ put: 'report/text', value: 'done' }], { when: [{ key: 'report/lock', revision: lock.token }] });
    */
-  lock(name: Bytes, options?: LockOptions): Promise<Lock>;
+  lock(name: Input<K>, options?: LockOptions<V>): Promise<Lock>;
   /**
    * Looks up the current holder of the lock `name`.
    *
@@ -555,21 +711,37 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const leader = await kv.holder('leader');
    */
-  holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined>;
+  holder(name: Input<K>, options?: ReadOptions): Promise<{ value: V; token: number } | undefined>;
   /**
-   * Returns a typed handle on the same store, which returns keys and values in the given encodings. All handles share
-   * one connection, so closing one closes them all.
+   * Returns a typed handle on the same store and namespace, which checks and converts the keys and values of every read
+   * and write. All handles share one connection, so closing one closes the store or client.
    *
-   * @param key - `'utf8'` to return keys as strings, or `'bytes'` to return them as `Uint8Array`s.
+   * `append` needs text or byte values. `increment` also works on JSON without a schema.
+   *
+   * @param key - The encoding of keys: `'utf8'`, `'bytes'`, `'json'`, `'tuple'`, one of {@link codecs}, or your own
+   *   {@link Codec}.
    * @param value - The same choice for values.
    * @throws `TypeError` if an encoding is unknown.
    * @example
-   * const kv = client.as('utf8', 'utf8');
+   * const users = client.as('utf8', codecs.json<{ name: string }>());
+   * await users.put('user/9', { name: 'Ada' });
    */
-  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(
-    key: KeyEncoding,
-    value: ValueEncoding,
-  ): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>;
+  as<KeyCodec extends EncodingName | Codec<unknown>, ValueCodec extends EncodingName | Codec<unknown>>(
+    key: KeyCodec,
+    value: ValueCodec,
+  ): KeyValue<Decoded<KeyCodec>, Decoded<ValueCodec>>;
+  /**
+   * Returns a handle with the same codecs that sees only the keys that start with `prefix`. It adds the prefix to every
+   * key, range and lock name, and removes it from results. Namespaces can be nested.
+   *
+   * @param prefix - At least one byte. It counts towards the size limit of keys. End it with a separator, because the
+   *   namespace `'user'` contains the namespace `'users'`.
+   * @throws `RangeError` if the prefix is empty.
+   * @example
+   * const sessions = kv.namespace('session/');
+   * await sessions.put('7', 'ada'); // writes session/7
+   */
+  namespace(prefix: Bytes): KeyValue<K, V>;
   /**
    * Returns the status of the cluster and of its nodes.
    *

@@ -1,9 +1,9 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
-import { assertBytes, type Bytes } from '../base/bytes.js';
+import type { Bytes } from '../base/bytes.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
-import type { CallOptions, Condition, Operation, ReadOptions, TtlOptions } from './key-value.js';
+import type { CallOptions, ReadOptions, TtlOptions } from './key-value.js';
 
 /** The longest delay that `setTimeout` supports. */
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
@@ -23,14 +23,6 @@ const WRITE_OPTION_NAMES = {
   compareAndSwap: ['ttlMs', 'keepTtl', ...CALL_OPTION_NAMES],
   transact: ['when', ...CALL_OPTION_NAMES],
 };
-/** The allowed fields of each kind of operation. The first field identifies the kind. */
-const OPERATION_FIELDS = [
-  ['put', 'value', 'ttlMs', 'keepTtl'],
-  ['append', 'value'],
-  ['delete'],
-  ['increment', 'by', 'ttlMs'],
-] as const;
-const CONDITION_FIELDS = ['key', 'revision', 'value', 'exists'];
 const EMPTY = new Uint8Array(0);
 
 /** @throws TypeError unless `options` is an object or undefined. */
@@ -140,59 +132,14 @@ export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, nu
   return { kind, flags, parts: 0, key, value, number };
 }
 
-/** Validates a condition and converts it to a command. */
-export function conditionCommand(when: Condition): Command {
-  if (typeof when !== 'object' || when === null) throw new TypeError('a condition must be an object');
-  assertBytes(when.key, 'key of a condition');
-  const kinds = ['revision', 'value', 'exists'].filter((name) => Object.hasOwn(when, name));
-  if (kinds.length !== 1) throw new TypeError('a condition must have exactly one of revision, value and exists');
-  validateOptionNames('a condition', when, CONDITION_FIELDS);
-  if ('revision' in when) {
-    validateInteger(when.revision, 'revision of a condition', /* min */ 0);
-    return createCommand(COMMAND.revisionIs, when.key, EMPTY, when.revision);
-  }
-  if ('value' in when) {
-    assertBytes(when.value, 'value of a condition');
-    return createCommand(COMMAND.valueIs, when.key, when.value);
-  }
-  if (typeof when.exists !== 'boolean') throw new TypeError('exists must be true or false');
-  return createCommand(when.exists ? COMMAND.exists : COMMAND.absent, when.key);
-}
-
-/** Validates an operation of a transaction and converts it to a command. */
-export function operationCommand(operation: Operation): Command {
-  if (typeof operation !== 'object' || operation === null) throw new TypeError('an operation must be an object');
-  const [fields, fieldsOfSecondKind] = OPERATION_FIELDS.filter(([kind]) => Object.hasOwn(operation, kind));
-  if (fields === undefined || fieldsOfSecondKind !== undefined)
-    throw new TypeError('an operation must have exactly one of put, append, delete and increment');
-  validateOptionNames(fields[0], operation, fields);
-  if ('put' in operation)
-    return commandWithValue(COMMAND.put, operation.put, operation.value, validateTtl(operation), ttlFlags(operation));
-  const { returnResult } = COMMAND_FLAG;
-  if ('append' in operation)
-    return commandWithValue(COMMAND.append, operation.append, operation.value, 0, returnResult);
-  if ('delete' in operation) {
-    assertBytes(operation.delete, 'key');
-    return createCommand(COMMAND.delete, operation.delete, EMPTY, 0, returnResult);
-  }
-  assertBytes(operation.increment, 'key');
-  validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
-  return incrementCommand(operation.increment, operation.by, validateTtl(operation), returnResult);
-}
-
 export function incrementCommand(key: Bytes, by: number, ttlMs: number, flags = 0): Command {
   // The command's `number` field holds the amount, so the TTL is sent in its `value` field, as a 64-bit integer.
   const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
   return createCommand(COMMAND.increment, key, ttl, by, flags);
 }
 
-function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0, flags = 0): Command {
-  assertBytes(key, 'key');
-  assertBytes(value, 'value');
-  return createCommand(kind, key, value, number, flags);
-}
-
 /** Creates the header command that precedes a transaction's conditions and operations. */
 export function transactCommand(partCount: number): Command {
-  return { kind: COMMAND.transact, flags: 0, parts: partCount, key: EMPTY, value: EMPTY, number: 0 };
+  // The count has 16 bits. Clamping is safe, because a larger transaction is rejected for having too many commands.
+  return { kind: COMMAND.transact, flags: 0, parts: Math.min(partCount, 0xffff), key: EMPTY, value: EMPTY, number: 0 };
 }

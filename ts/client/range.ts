@@ -1,6 +1,7 @@
 // Converts the range options of the API to half-open key ranges, and provides operations on such ranges.
 import { assertBytes, type Bytes, compareBytes, copyBytes, nextKey, prefixEnd } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
+import type { KeyRange } from './key-value.js';
 import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './size-errors.js';
 
@@ -32,7 +33,7 @@ const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'tim
  *   so a `limit` given there would be ignored.
  * @throws TypeError
  */
-export function validateDeleteRange(options: RangeOptions, extraArgument: unknown): void {
+export function validateDeleteRange(options: KeyRange<unknown>, extraArgument: unknown): void {
   if (extraArgument !== undefined)
     throw new TypeError('deleteRange takes range and options in one object, as in { prefix: "a", limit: 10 }');
   if (typeof options !== 'object' || options === null)
@@ -41,7 +42,7 @@ export function validateDeleteRange(options: RangeOptions, extraArgument: unknow
   const givenBounds = BOUNDS.filter((name) => name in options);
   const undefinedBound = givenBounds.find((name) => options[name] === undefined);
   if (undefinedBound !== undefined) throw new TypeError(`deleteRange option ${undefinedBound} is undefined`);
-  if (givenBounds.length === 0 || (givenBounds.length === 1 && options.prefix?.length === 0))
+  if (givenBounds.length === 0 || (givenBounds.length === 1 && (options.prefix as ArrayLike<unknown>)?.length === 0))
     throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
 }
 

@@ -1,7 +1,7 @@
 // Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router,
 // which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
-import { assertBytes, type Bytes } from '../base/bytes.js';
+import type { Bytes } from '../base/bytes.js';
 import { type TraceSource, traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
@@ -9,23 +9,30 @@ import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { abortError, type ClientLifecycle, type Turn } from './call.js';
-import { type Codec, createCodec } from './codec.js';
+import { resolveCodec } from './codecs.js';
+import { EntryCodec, type RetainedBytes, retain } from './entry-codec.js';
 import type {
   CallOptions,
   ClusterStatus,
+  Codec,
   Condition,
-  Encoding,
+  Decoded,
+  DeleteRangeOptions,
   EncodingName,
   Entry,
+  Input,
+  KeyCondition,
   KeyValue,
   Lock,
   LockOptions,
   Operation,
   ReadOptions,
+  Scan,
   ScanOptions,
   Snapshot,
   SnapshotOptions,
   SwapResult,
+  Transaction,
   TransactionResult,
   TtlOptions,
   Watch,
@@ -38,10 +45,8 @@ import type { Command } from './options.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
-  conditionCommand,
   createCommand,
   incrementCommand,
-  operationCommand,
   READ_OPTION_NAMES,
   type ReadMode,
   resolveReadMode,
@@ -55,12 +60,14 @@ import {
   validateTtl,
   validateWriteOptions,
 } from './options.js';
-import { resolveRange, validateDeleteRange } from './range.js';
+import { validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
 import type { Scanner } from './reads/scan.js';
 import type { SingleRequests } from './single-request.js';
+import type { TransactionRunner } from './transaction/runner.js';
+import { type CodecLookup, TypedTransaction } from './transaction/typed-transaction.js';
 import type { Watcher } from './watch/watch.js';
 import {
   APPEND_DECODER,
@@ -77,6 +84,7 @@ import {
 } from './writes/call.js';
 import { RangeDeletion } from './writes/range-deletion.js';
 import type { WriteRouter } from './writes/router.js';
+import { conditionCommand, keyConditionCommand, operationCommand } from './writes/transact-commands.js';
 
 /** What the methods of a handle delegate to. A store shares these with the handles that its `as()` method returns. */
 export interface KeyValueServices {
@@ -85,6 +93,7 @@ export interface KeyValueServices {
   readonly cachedReads: CachedReads | undefined;
   readonly locks: LockClient;
   readonly writes: WriteRouter;
+  readonly transactions: TransactionRunner;
   readonly scanner: Scanner;
   readonly watcher: Watcher;
   readonly singleRequests: SingleRequests;
@@ -95,7 +104,7 @@ export interface KeyValueServices {
 }
 
 /** Passed as `resultKeys` for calls whose result contains no `Entry` (key, value and revision). */
-const NO_RESULT_KEYS: readonly unknown[] = [];
+const NO_RESULT_KEYS: readonly RetainedBytes[] = [];
 const NO_BYTES = new Uint8Array(0);
 const NO_TTL = 0;
 
@@ -106,43 +115,45 @@ type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
 
 const createPromise = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
 
-/** A store with a fixed choice of key and value encodings. `as()` creates further handles on the same store. */
+/** A store with a fixed namespace and codecs. `as()` and `namespace()` create further handles on the same store. */
 export class TypedHandle<K, V> implements KeyValue<K, V> {
   readonly #services: KeyValueServices;
-  readonly #codec: Codec<K, V>;
+  readonly #codec: EntryCodec<K, V>;
+  /** The `Store` or `Client` from which this handle is derived. Undefined in that object itself. */
+  readonly #root: Pick<KeyValue, 'close'> | undefined;
 
   /** @internal */
-  constructor(services: KeyValueServices, codec: Codec<K, V>) {
+  constructor(services: KeyValueServices, codec: EntryCodec<K, V>, root?: Pick<KeyValue, 'close'>) {
     this.#services = services;
     this.#codec = codec;
+    this.#root = root;
   }
 
   /**
    * Runs `executor` in a promise, and reports the call to trace subscribers. Exceptions become rejections, so that no
    * method throws synchronously.
    */
-  #runTraced<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
+  #runTraced<T>(operation: string, key: unknown, executor: Executor<T>): Promise<T> {
     return traced(this.#services.traceSource, operation, key, createPromise<T>, executor);
   }
 
   // Reads.
 
-  get(key: Bytes, options?: ReadOptions): Promise<V | undefined> {
+  get(key: Input<K>, options?: ReadOptions): Promise<V | undefined> {
     return this.#runTraced('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
   }
 
-  getEntry(key: Bytes, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
+  getEntry(key: Input<K>, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
     return this.#runTraced('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
   }
 
-  has(key: Bytes, options?: ReadOptions): Promise<boolean> {
+  has(key: Input<K>, options?: ReadOptions): Promise<boolean> {
     return this.#runTraced('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
   }
 
-  getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
+  getMany(keys: readonly Input<K>[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
     return this.#runTraced('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
-      for (const key of keys) assertBytes(key, 'key');
       // An empty read sends nothing, but is validated like any other.
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
@@ -152,19 +163,25 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         resolve([]);
         return;
       }
-      this.#readKeys(resolve, reject, 'entries', keys, keys.map(this.#codec.fromCallerKey), options);
+      this.#readKeys(
+        resolve,
+        reject,
+        'entries',
+        Array.from(keys, (key) => this.#codec.encodeKey(key)),
+        options,
+      );
     });
   }
 
-  scan(options?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
+  scan(options?: ScanOptions<K>): Scan<Entry<K, V>> {
     return this.#services.scanner.scan(this.#codec, options);
   }
 
-  snapshot(options?: SnapshotOptions): Promise<Snapshot<Entry<K, V>>> {
+  snapshot(options?: SnapshotOptions<K>): Promise<Snapshot<Entry<K, V>, K>> {
     return this.#services.scanner.openSnapshot(this.#codec, options);
   }
 
-  watch(options?: WatchOptions): Watch<K, V> {
+  watch(options?: WatchOptions<K>): Watch<K, V> {
     return this.#services.watcher.watch(this.#codec, options);
   }
 
@@ -172,24 +189,18 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     resolve: Resolve,
     reject: Reject,
     resultKind: ReadResultKind,
-    key: Bytes,
+    key: Input<K>,
     options: ReadOptions | undefined,
   ): void {
-    assertBytes(key, 'key');
-    const resultKeys = resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_RESULT_KEYS;
-    this.#readKeys(resolve, reject, resultKind, [key], resultKeys, options);
+    this.#readKeys(resolve, reject, resultKind, [this.#codec.encodeKey(key)], options);
   }
 
-  /**
-   * Submits a read. If the result contains entries, `resultKeys` are their keys: copies of `keys` in this handle's key
-   * encoding.
-   */
+  /** Submits a read of stored keys. */
   #readKeys(
     resolve: Resolve,
     reject: Reject,
     resultKind: ReadResultKind,
     keys: readonly Bytes[],
-    resultKeys: readonly unknown[],
     options: ReadOptions | undefined,
   ): void {
     validateOptionNames('a read', options, READ_OPTION_NAMES);
@@ -198,6 +209,9 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const deadline = this.#assertOpenAndGetDeadline(options);
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
+    // Without entries in the result, a key is needed only for an error message, which is not worth a copy.
+    const resultKeys =
+      resultKind === 'entry' || resultKind === 'entries' ? keys.map(retain) : (keys as RetainedBytes[]);
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
     // Even a stale read (one that any replica may serve) must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
@@ -210,71 +224,67 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const { cachedReads } = this.#services;
     // Null means a cache miss, and undefined means that the key does not exist.
     const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
-    if (value !== null) resolve((value && this.#codec.value(value)) as never);
+    if (value !== null) resolve((value && this.#codec.decodeValue(value, key)) as never);
     return value !== null;
   }
 
   // Writes.
 
-  put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
+  put(key: Input<K>, value: Input<V>, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#runTraced('put', key, (resolve, reject) => {
-      assertBytes(key, 'key');
-      assertBytes(value, 'value');
+      const storedKey = this.#codec.encodeKey(key);
+      const bytes = this.#codec.encodeValue(value);
       validateWriteOptions('put', options);
-      this.#putOrDelete(resolve, reject, COMMAND.put, key, value, validateTtl(options), options);
+      this.#putOrDelete(resolve, reject, COMMAND.put, storedKey, bytes, validateTtl(options), options);
     });
   }
 
-  delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
+  delete(key: Input<K>, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#runTraced('delete', key, (resolve, reject) => {
-      assertBytes(key, 'key');
+      const storedKey = this.#codec.encodeKey(key);
       validateWriteOptions('delete', options);
-      this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, NO_TTL, options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, storedKey, NO_BYTES, NO_TTL, options);
     });
   }
 
-  append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }> {
+  append(key: Input<K>, suffix: Input<V>, options?: CallOptions): Promise<{ revision: number; length: number }> {
     return this.#runTraced('append', key, (resolve, reject) => {
-      assertBytes(key, 'key');
-      assertBytes(suffix, 'suffix');
+      const storedKey = this.#codec.encodeKey(key);
+      const bytes = this.#codec.encodeSuffix(suffix, 'suffix');
       validateWriteOptions('append', options);
-      const commands = [createCommand(COMMAND.append, key, suffix)];
+      const commands = [createCommand(COMMAND.append, storedKey, bytes)];
       this.#write(resolve, reject, APPEND_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
-  increment(key: Bytes, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
+  increment(key: Input<K>, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
     return this.#runTraced('increment', key, (resolve, reject) => {
-      assertBytes(key, 'key');
+      const storedKey = this.#codec.encodeKey(key);
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
       validateWriteOptions('increment', options);
-      const commands = [incrementCommand(key, by, validateTtl(options))];
+      this.#codec.assertCanIncrement();
+      const commands = [incrementCommand(storedKey, by, validateTtl(options))];
       this.#write(resolve, reject, INCREMENT_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
-  touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
+  touch(key: Input<K>, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
     return this.#runTraced('touch', key, (resolve, reject) => {
-      assertBytes(key, 'key');
+      const storedKey = this.#codec.encodeKey(key);
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', /* min */ 1);
       validateWriteOptions('touch', options);
-      const commands = [createCommand(COMMAND.touch, key, NO_BYTES, ttlMs ?? NO_TTL)];
+      const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, ttlMs ?? NO_TTL)];
       this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
     });
   }
 
-  deleteRange(
-    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
-  ): Promise<{ revision: number; count: number }>;
-  deleteRange(
-    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
-    extraArgument?: never,
-  ): Promise<{ revision: number; count: number }> {
+  deleteRange(options: DeleteRangeOptions<K>): Promise<{ revision: number; count: number }>;
+  deleteRange(options: DeleteRangeOptions<K>, extraArgument?: never): Promise<{ revision: number; count: number }> {
     return this.#runTraced('deleteRange', undefined, (resolve, reject) => {
       // Rejects a second argument, because options that are passed there would be ignored.
       validateDeleteRange(options, extraArgument);
-      const range = resolveRange(options);
+      const range = this.#codec.encodeRange(options);
       if (options.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
       const deletion = new RangeDeletion(
         range,
@@ -287,37 +297,55 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     });
   }
 
-  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<SwapResult<Entry<K, V>>> {
+  compareAndSwap(
+    when: KeyCondition<K, V>,
+    value: Input<V>,
+    options?: CallOptions & TtlOptions,
+  ): Promise<SwapResult<Entry<K, V>>> {
     return this.#runTraced('compareAndSwap', when?.key, (resolve, reject) => {
-      const condition = conditionCommand(when);
-      assertBytes(value, 'value');
+      const condition = keyConditionCommand(when, this.#codec);
+      const bytes = this.#codec.encodeValue(value);
       validateWriteOptions('compareAndSwap', options);
-      const put = createCommand(COMMAND.put, condition.key, value, validateTtl(options), ttlFlags(options));
-      const resultKeys = [this.#codec.fromCallerKey(condition.key)];
+      const put = createCommand(COMMAND.put, condition.key, bytes, validateTtl(options), ttlFlags(options));
+      const resultKeys = [retain(condition.key)];
       const commands = [transactCommand(/* partCount */ 2), condition, put];
       this.#write(resolve, reject, SWAP_DECODER, resultKeys, commands, options);
     });
   }
 
   transact(
-    operations: readonly Operation[],
-    options?: CallOptions & { when?: readonly Condition[] },
+    operations: readonly Operation<K, V>[],
+    options?: CallOptions & { when?: readonly Condition<K, V>[] },
   ): Promise<TransactionResult<Entry<K, V>>> {
     return this.#runTraced('transact', undefined, (resolve, reject) => {
       if (!Array.isArray(operations)) throw new TypeError('operations must be an array');
       validateWriteOptions('transact', options);
       if (options?.when !== undefined && !Array.isArray(options.when))
         throw new TypeError('when must be an array of conditions');
-      const conditions = (options?.when ?? []).map(conditionCommand);
-      const parts = [...conditions, ...operations.map(operationCommand)];
+      const conditions = (options?.when ?? []).map((each) => conditionCommand(each, this.#codec));
+      const parts = [...conditions, ...operations.map((each) => operationCommand(each, this.#codec))];
       if (parts.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
-      const resultKeys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
-      // The transaction header stores the count in 16 bits. Clamping is safe, because a larger transaction is rejected
-      // for having too many commands.
-      const commands = [transactCommand(Math.min(parts.length, 0xffff)), ...parts];
+      const resultKeys = conditions.map((condition) => retain(condition.key));
+      const commands = [transactCommand(parts.length), ...parts];
       this.#write(resolve, reject, transactDecoderFor(parts.slice(conditions.length)), resultKeys, commands, options);
     });
   }
+
+  transaction<R>(callback: (tx: Transaction<K, V>) => R | PromiseLike<R>, options?: CallOptions): Promise<R> {
+    if (typeof callback !== 'function')
+      return Promise.reject(
+        new TypeError('transaction needs a function; to apply a list of operations, call transact'),
+      );
+    const { traceSource, transactions } = this.#services;
+    return traced(traceSource, 'transaction', undefined, () =>
+      transactions.run((attempt) => callback(new TypedTransaction(attempt, this.#codec, this.#codecOf)), options),
+    );
+  }
+
+  readonly #codecOf: CodecLookup = (handle) => {
+    if (handle instanceof TypedHandle && handle.#services === this.#services) return handle.#codec;
+    throw new TypeError('tx.with needs a handle of the same store or client as the transaction');
+  };
 
   /**
    * Appends `value` to a numbered sequence: atomically increments the counter at `key`, and stores `value` under the
@@ -346,18 +374,17 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const flags = ttlFlags(options) | (returnsPrevious ? COMMAND_FLAG.previous : 0);
     const command = createCommand(kind, key, value, ttlMs, flags);
     // The decoder converts the node's response into the call's result.
-    if (returnsPrevious)
-      this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
+    if (returnsPrevious) this.#write(resolve, reject, PREVIOUS_DECODER, [retain(key)], [command], options);
     else if (options?.keepTtl) this.#write(resolve, reject, KEEP_TTL_DECODER, NO_RESULT_KEYS, [command], options);
     else this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, [command], options);
   }
 
-  /** Submits a write. `resultKeys` are the keys of the entries in its result, in this handle's key encoding. */
+  /** Submits a write. `resultKeys` are the stored keys of the entries in its result. */
   #write(
     resolve: Resolve,
     reject: Reject,
     decoder: ResultDecoder,
-    resultKeys: readonly unknown[],
+    resultKeys: readonly RetainedBytes[],
     commands: readonly Command[],
     options: CallOptions | undefined,
   ): void {
@@ -381,20 +408,36 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   // Locks, status and closing.
 
-  lock(name: Bytes, options?: LockOptions): Promise<Lock> {
-    return traced(this.#services.traceSource, 'lock', name, () => this.#services.locks.acquire(name, options));
+  lock(name: Input<K>, options?: LockOptions<V>): Promise<Lock> {
+    return traced(this.#services.traceSource, 'lock', name, async () => {
+      assertOptionsObject(options);
+      const storedKey = this.#codec.encodeKey(name, 'name');
+      return await this.#services.locks.acquire(storedKey, {
+        ...options,
+        value: this.#codec.encodeLockValue(options?.value),
+      });
+    });
   }
 
-  async holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
+  async holder(name: Input<K>, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
     const entry = await this.getEntry(name, options);
     return entry && { value: entry.value, token: entry.revision };
   }
 
-  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(
-    key: KeyEncoding,
-    value: ValueEncoding,
-  ): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
-    return new TypedHandle(this.#services, createCodec(key, value));
+  as<KeyCodec extends EncodingName | Codec<unknown>, ValueCodec extends EncodingName | Codec<unknown>>(
+    key: KeyCodec,
+    value: ValueCodec,
+  ): KeyValue<Decoded<KeyCodec>, Decoded<ValueCodec>> {
+    const codec = new EntryCodec(resolveCodec(key), resolveCodec(value), this.#codec.namespace);
+    return new TypedHandle(
+      this.#services,
+      codec as EntryCodec<Decoded<KeyCodec>, Decoded<ValueCodec>>,
+      this.#root ?? this,
+    );
+  }
+
+  namespace(prefix: Bytes): KeyValue<K, V> {
+    return new TypedHandle(this.#services, this.#codec.withNamespace(prefix), this.#root ?? this);
   }
 
   async status(options?: CallOptions): Promise<ClusterStatus> {
@@ -413,6 +456,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    if (this.#root !== undefined) return await this.#root.close(options);
     assertOptionsObject(options);
     await this.#services.lifecycle.close(validateTimeout(options?.timeoutMs, this.#services.timeoutMs));
   }

@@ -10,7 +10,7 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
-import type { Encoding, EncodingName, KeyValue } from '../client/key-value.js';
+import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { validateFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
@@ -361,20 +361,6 @@ export class Store extends KeyValueClient {
   }
 
   /**
-   * Returns a typed handle on the same data that decodes keys and values in the given encodings. Closing the handle
-   * closes the store.
-   *
-   * @param key - The encoding of returned keys: `'utf8'` for strings, or `'bytes'` for `Uint8Array`s.
-   * @param value - The encoding of returned values. Reading invalid UTF-8 as `'utf8'` fails with a `TypeError`.
-   * @example
-   * const kv = store.as('utf8', 'utf8');
-   * const name = await kv.get('user/1'); // string | undefined
-   */
-  override as<A extends EncodingName, B extends EncodingName>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
-    return this.#bindClose(super.as(key, value));
-  }
-
-  /**
    * Closes the store. It waits for pending calls, transfers leadership if this node is a leader, and stops the server
    * and the node. When the promise resolves, the data directory can be opened again. Idempotent.
    *
@@ -387,16 +373,6 @@ export class Store extends KeyValueClient {
     await super.close(options);
     this.#isClosed = true;
     await keepAliveUntil(this.#host.close());
-  }
-
-  /** Makes closing `typedHandle`, or any handle derived from it, close the whole store. */
-  #bindClose<K, V>(typedHandle: KeyValue<K, V>): KeyValue<K, V> {
-    const as = typedHandle.as.bind(typedHandle);
-    return Object.assign(typedHandle, {
-      close: (options?: { timeoutMs?: number | undefined }) => this.close(options),
-      [Symbol.asyncDispose]: () => this.close(),
-      as: <A extends EncodingName, B extends EncodingName>(key: A, value: B) => this.#bindClose(as(key, value)),
-    });
   }
 }
 

@@ -41,6 +41,7 @@ export const COMMAND = {
   valueIs: 17,
   exists: 18,
   absent: 19,
+  countIs: 22,
   uses: 20,
   unchanged: 21,
   journal: 32,

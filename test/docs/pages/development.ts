@@ -121,8 +121,8 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
 
   async 'docs/how-to/develop/read-and-write.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
-    const calls = ['kv.append', 'Promise.all', 'getMany', 'minRevision', 'kv.scan', 'deleteRange'].map(takeSnippet);
-    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /Ada.*dark\nuser\/1 .*\n1\ndeleted 3/s);
+    const calls = ['kv.append', 'Promise.all', 'getMany', 'minRevision', '.pages()', '.page()', 'deleteRange'].map(takeSnippet);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /Ada.*dark\nuser\/1 .*\n1\n.*tmp\/c.*deleted 3/s);
   },
 
   async 'docs/how-to/develop/transactions.md'(sandbox, takeSnippet) {
@@ -130,7 +130,14 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     const claim = sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('compareAndSwap'));
     await machine1.run(claim, /^$/);
     await machine1.run(claim, /^taken by user\/1/);
-    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('transfer')), /^70 30\n$/);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('tx.with')), /^70\n$/);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('tickets')), /^1\n$/);
+  },
+
+  async 'docs/how-to/develop/typed-data.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const program = sandbox.programCommand(OPEN_STORE_PRELUDE, ...['Order', 'parsePrice', 'node:v8'].map(takeSnippet));
+    await machine1.run(program, /^9 milk\n10 tea\nTypeError\nERAFT_DECODE_FAILED\n$/);
   },
 
   async 'docs/how-to/develop/handle-errors.md'(sandbox, takeSnippet) {

@@ -156,7 +156,7 @@ test('a lock whose coordinator is down fails only the snapshots that may read it
   const timeoutMs = 5_000;
   const outcomes = (...calls: Promise<unknown>[]) =>
     harness.runUntilDone(Promise.all(calls.map((call) => call.then(() => 'ok').catch((error) => error.code))));
-  const snapshot = async (range: SnapshotOptions) => (await kv.snapshot({ ...range, timeoutMs })).close();
+  const snapshot = async (range: SnapshotOptions<string>) => (await kv.snapshot({ ...range, timeoutMs })).close();
   const ranges = [{ lt: '1x' }, { gte: '1z', lt: '3' }, { lte: '1x' }, { gte: longKey, lt: '2' }];
   assert.deepEqual(await outcomes(...ranges.map(snapshot)), ['ok', 'ok', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
 

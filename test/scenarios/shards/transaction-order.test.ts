@@ -13,14 +13,18 @@ function randomCall(harness: ShardedHarness): Call {
   // The suffix 'é' adds non-ASCII keys, and the value 'x' makes increments fail.
   const [key, value] = [() => pick(...DIGIT_KEYS) + pick('', 'é'), () => pick('1', '2', '3', 'x')];
   const operation = () =>
-    pick<Operation>(
+    pick<Operation<string, string>>(
       { put: key(), value: value() },
       { append: key(), value: value() },
       { increment: key(), by: 1 },
       { delete: key() },
     );
   const condition = () =>
-    pick<Condition>({ key: key(), exists: true }, { key: key(), exists: false }, { key: key(), value: value() });
+    pick<Condition<string, string>>(
+      { key: key(), exists: true },
+      { key: key(), exists: false },
+      { key: key(), value: value() },
+    );
   const [singleKey, singleValue] = [key(), value()];
   const [operations, when] = [
     Array.from({ length: 2 + harness.randomInt(3) }, operation),

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
-import type { Condition, TtlOptions } from '../../client/key-value.js';
+import type { KeyCondition, TtlOptions } from '../../client/key-value.js';
 import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
@@ -82,8 +82,8 @@ async function touch(keyText: string, ms: string, flags: WriteFlags, io: Io): Pr
 }
 
 /** @throws UsageError unless exactly one condition flag is set. */
-function parseCondition(key: string | Uint8Array, flags: CasFlags): Condition {
-  const conditions: Condition[] = [];
+function parseCondition(key: string | Uint8Array, flags: CasFlags): KeyCondition {
+  const conditions: KeyCondition[] = [];
   if (flags.ifRevision !== undefined)
     conditions.push({ key, revision: integerArgument('--if-revision', flags.ifRevision, 0) });
   if (flags.ifValue !== undefined) conditions.push({ key, value: flags.ifValue });

@@ -3,8 +3,9 @@ import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { Call } from '../call.js';
 import { isNodeFailure } from '../channel.js';
-import type { Codec } from '../codec.js';
 import { createEntry } from '../entry.js';
+import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
+
 
 /** The queue or batch that currently holds a read. Its last error explains a timeout. */
 export interface ReadLocation {
@@ -20,9 +21,9 @@ export type ReadResultKind = 'value' | 'entry' | 'entries' | 'existence';
 /** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
 export class ReadCall extends Call {
   readonly resultKind: ReadResultKind;
-  readonly codec: Codec<unknown, unknown>;
-  /** The keys in the caller's encoding, for the returned entries. Empty if the call returns no entries. */
-  readonly keys: readonly unknown[];
+  readonly codec: EntryCodec<unknown, unknown>;
+  /** The stored keys, for the returned entries and for error messages. */
+  readonly keys: readonly RetainedBytes[];
   /** The number of keys that the call occupies in its batch. */
   readonly keyCount: number;
   location: ReadLocation | undefined;
@@ -32,8 +33,8 @@ export class ReadCall extends Call {
     resolve: (value: never) => void,
     reject: (error: unknown) => void,
     resultKind: ReadResultKind,
-    codec: Codec<unknown, unknown>,
-    keys: readonly unknown[],
+    codec: EntryCodec<unknown, unknown>,
+    keys: readonly RetainedBytes[],
     keyCount: number,
   ) {
     super(deadline, reject, resolve);
@@ -55,19 +56,20 @@ export class ReadCall extends Call {
     return readTimeoutError('the read', this.location?.lastError);
   }
 
-  /** Consumes this call's entries from the response and returns its result. @throws TypeError for invalid UTF-8. */
+  /** Consumes this call's entries from the response and returns its result. @throws ERAFT_DECODE_FAILED */
   decodeResult(entries: EntryReader): unknown {
     if (this.resultKind === 'entries') return this.keys.map((key) => this.#decodeEntry(entries, key));
-    if (this.resultKind === 'entry') return this.#decodeEntry(entries, this.keys[0]);
+    const key = this.keys[0] as RetainedBytes;
+    if (this.resultKind === 'entry') return this.#decodeEntry(entries, key);
     entries.next();
     if (this.resultKind === 'existence') return entries.present;
-    return entries.present ? this.codec.value(entries.copyValue()) : undefined;
+    return entries.present ? this.codec.decodeValue(entries.copyValue(), key) : undefined;
   }
 
-  #decodeEntry(entries: EntryReader, key: unknown): unknown {
+  #decodeEntry(entries: EntryReader, key: RetainedBytes): unknown {
     entries.next();
     if (!entries.present) return undefined;
-    return createEntry(key, this.codec.value(entries.copyValue()), entries.revision, entries.ttlMs);
+    return this.codec.decodeEntry(createEntry(key, entries.copyValue(), entries.revision, entries.ttlMs));
   }
 }
 

@@ -259,11 +259,11 @@ export class CrossShardReads {
     });
   }
 
-  /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
-  #complete(call: ReadCall, { values, versions, ttls }: RoundResult): void {
+  /** Resolves the call with the result of a round. @throws ERAFT_DECODE_FAILED */
+  #complete(call: ReadCall, values, versions : RoundResult): void {
     const entries = call.keys.map((key, i) => {
       const value = values[i];
-      return value && createEntry(key, call.codec.value(value), versions[i] as number, ttls[i]);
+      return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i]));
     });
     this.#pending.resolve(call, entries);
   }

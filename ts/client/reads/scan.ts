@@ -1,8 +1,7 @@
 // Range scans. A scan fetches pages one at a time, shard by shard, and requests a page only after the previous one was
 // consumed. With the `snapshot` option, all pages come from one point in time: from a *read snapshot* (a pinned RocksDB
 // snapshot) if the range lies in one shard, and otherwise from a cross-shard snapshot.
-import { types } from 'node:util';
-import type { OwnedBytes } from '../../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -14,9 +13,9 @@ import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-fr
 import { malformed } from '../../proto/table-reader.js';
 import type { ClientLifecycle } from '../call.js';
 import type { Channel } from '../channel.js';
-import type { Codec } from '../codec.js';
 import { createEntry } from '../entry.js';
-import type { Entry, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
+import type { EntryCodec } from '../entry-codec.js';
+import type { Entry, Page, Scan, ScanOptions, Snapshot, SnapshotOptions } from '../key-value.js';
 import {
   CALL_OPTION_NAMES,
   READ_OPTION_NAMES,
@@ -27,20 +26,14 @@ import {
   validateSignal,
   validateTimeout,
 } from '../options.js';
-import {
-  BOUNDS,
-  clampToShard,
-  EMPTY_RANGE,
-  intersect,
-  type Range,
-  rangeAfterKey,
-  rangeAfterShard,
-  resolveRange,
-} from '../range.js';
+import { BOUNDS, clampToShard, EMPTY_RANGE, intersect, type Range, rangeAfterKey, rangeAfterShard } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
+import { encodeScanCursor, rangeAfterCursor } from './scan-cursor.js';
 
+/** The number of entries that `Scan.page` returns if the scan has no limit. */
+const PAGE_LIMIT_DEFAULT = 100;
 const PAGE_BYTES_DEFAULT = 256 * 1024;
 /** Describes the request in error messages. */
 const PAGE_REQUEST = 'the request for a scan page';
@@ -55,32 +48,48 @@ interface ScanPlan {
   readonly snapshot: boolean;
   /** Infinity if there is no limit. */
   readonly limit: number;
-  readonly pageBytes: number;
+  readonly pageBytes: number | undefined;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
-interface Page<K, V> {
-  readonly entries: readonly Entry<K, V>[];
+interface RawPage {
+  readonly entries: readonly RawEntry[];
   readonly revision: number;
   readonly hasMore: boolean;
   readonly snapshotId: number;
   readonly lastKey: Uint8Array | undefined;
 }
 
-const OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'pageBytes', 'keysOnly', 'snapshot', ...READ_OPTION_NAMES];
+const OPTION_NAMES = [
+  ...BOUNDS,
+  'reverse',
+  'limit',
+  'cursor',
+  'pageBytes',
+  'keysOnly',
+  'snapshot',
+  ...READ_OPTION_NAMES,
+];
 
-function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): ScanPlan {
+function parseScanOptions(
+  codec: EntryCodec<unknown, unknown>,
+  options: ScanOptions<unknown> | undefined,
+  timeoutMs: number,
+): ScanPlan {
   validateOptionNames('scan', options, OPTION_NAMES);
   if (options?.limit !== undefined) validateInteger(options.limit, 'limit', /* min */ 0);
-  const pageBytes = options?.pageBytes ?? PAGE_BYTES_DEFAULT;
-  validateInteger(pageBytes, 'pageBytes', /* min */ 1, LIMITS.scanPageBytesMax);
+  const pageBytes = options?.pageBytes;
+  if (pageBytes !== undefined) validateInteger(pageBytes, 'pageBytes', /* min */ 1, LIMITS.scanPageBytesMax);
   const mode = resolveReadMode(options);
+  const range = codec.encodeRange(options ?? {});
+  const reverse = validateFlag(options?.reverse, 'reverse');
+  const cursor = options?.cursor ?? undefined;
   return {
-    range: resolveRange(options ?? {}),
+    range: cursor === undefined ? range : rangeAfterCursor(range, cursor, codec.namespace, reverse),
     linearizable: mode.consistency === CONSISTENCY.linearizable,
     minRevision: mode.minRevision,
-    reverse: validateFlag(options?.reverse, 'reverse'),
+    reverse,
     keysOnly: validateFlag(options?.keysOnly, 'keysOnly'),
     snapshot: validateFlag(options?.snapshot, 'snapshot'),
     limit: options?.limit ?? Number.POSITIVE_INFINITY,
@@ -141,8 +150,8 @@ function nextShardOfSnapshot(
   return { id: crossShardSnapshot.id, shard, generation: crossShardSnapshot.generation };
 }
 
-interface FetchedPage<K, V> {
-  readonly page: Page<K, V>;
+interface FetchedPage {
+  readonly page: RawPage;
   readonly shard: Shard;
   readonly generation: number;
 }
@@ -150,7 +159,7 @@ interface FetchedPage<K, V> {
 type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
-function copyPage(body: Uint8Array, limit: number, snapshotId: number): Page<OwnedBytes, OwnedBytes> {
+function copyPage(body: Uint8Array, limit: number, snapshotId: number): RawPage {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
   // The special values `SNAPSHOT.none` and `SNAPSHOT.open` are lower than every real snapshot id.
@@ -204,23 +213,53 @@ export class Scanner {
 
   /** Creates the iterable that `KeyValue.scan` returns. */
   scan<K, V>(
-    codec: Codec<K, V>,
-    options: ScanOptions | undefined,
+    codec: EntryCodec<K, V>,
+    options: ScanOptions<unknown> | undefined,
     explicit?: ExplicitSnapshot,
-  ): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
-    const copied = copyOptions(options);
-    const pages = () => this.#scanPages(codec, copied, explicit);
+  ): Scan<Entry<K, V>> {
+    // The options are parsed now, so that the caller can reuse its buffers.
+    const getPlan = deferException(() => parseScanOptions(codec, options, this.#timeoutMs));
+    const rawPages = () => this.#scanPages(getPlan(), explicit);
+    const decode = (entry: RawEntry) => codec.decodeEntry(entry, getPlan().keysOnly);
+    async function* pages() {
+      for await (const page of rawPages()) yield page.map(decode);
+    }
     return {
       async *[Symbol.asyncIterator]() {
-        for await (const page of pages()) yield* page;
+        for await (const page of rawPages()) for (const entry of page) yield decode(entry);
       },
       pages: () => ({ [Symbol.asyncIterator]: pages }),
+      page: async () => {
+        const { entries, cursor } = await this.#readPage(getPlan(), codec.namespace, explicit);
+        return { entries: entries.map(decode), cursor };
+      },
     };
   }
 
-  async openSnapshot<K, V>(codec: Codec<K, V>, options: SnapshotOptions | undefined): Promise<Snapshot<Entry<K, V>>> {
+  /** Implements `Scan.page`. It reads one entry more than it returns, so that the last page has no cursor. */
+  async #readPage(plan: ScanPlan, namespace: Bytes, explicit: ExplicitSnapshot | undefined): Promise<Page<RawEntry>> {
+    const limit = Number.isFinite(plan.limit) ? plan.limit : PAGE_LIMIT_DEFAULT;
+    validateInteger(limit, 'the limit of a page', /* min */ 1);
+    const entries: RawEntry[] = [];
+    let bytesLeft = plan.pageBytes ?? Number.POSITIVE_INFINITY;
+    for await (const fetched of this.#scanPages({ ...plan, limit: limit + 1 }, explicit)) {
+      for (const entry of fetched) {
+        const last = entries.at(-1);
+        bytesLeft -= entry.key.length + entry.value.length;
+        if (last !== undefined && (entries.length === limit || bytesLeft < 0))
+          return { entries, cursor: encodeScanCursor(last.key, namespace, plan.reverse) };
+        entries.push(entry);
+      }
+    }
+    return { entries, cursor: undefined };
+  }
+
+  async openSnapshot<K, V>(
+    codec: EntryCodec<K, V>,
+    options: SnapshotOptions<unknown> | undefined,
+  ): Promise<Snapshot<Entry<K, V>, K>> {
     validateOptionNames('snapshot', options, [...BOUNDS, ...CALL_OPTION_NAMES]);
-    const { range, timeoutMs, signal } = parseScanOptions(options, this.#timeoutMs);
+    const { range, timeoutMs, signal } = parseScanOptions(codec, options, this.#timeoutMs);
     this.#lifecycle.assertOpen();
     const request = { ranges: [range], isShortLived: false, deadline: this.#clock.now() + timeoutMs, signal };
     const handle =
@@ -237,13 +276,8 @@ export class Scanner {
     };
   }
 
-  /** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
-  async *#scanPages<K, V>(
-    codec: Codec<K, V>,
-    options: ScanOptions | undefined,
-    explicit: ExplicitSnapshot | undefined,
-  ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
-    const plan = parseScanOptions(options, this.#timeoutMs);
+  /** Yields the non-empty pages of a scan. */
+  async *#scanPages(plan: ScanPlan, explicit: ExplicitSnapshot | undefined): AsyncGenerator<readonly RawEntry[], void> {
     const { reverse } = plan;
     // No Raft group has id 0, so this `lastPage` does not constrain the first page.
     const state: ScanState = { range: plan.range, limitLeft: plan.limit, lastPage: { group: 0, revision: 0 } };
@@ -265,7 +299,7 @@ export class Scanner {
     try {
       while (state.limitLeft > 0 && state.range !== EMPTY_RANGE) {
         if (explicit?.isClosed) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the snapshot is closed');
-        const fetchNext = (): Promise<FetchedPage<K, V>> => this.#fetchPage(codec, plan, state);
+        const fetchNext = (): Promise<FetchedPage> => this.#fetchPage(plan, state);
         const { page, shard, generation } = await traced(this.#traceSource, 'scan', /* key */ undefined, fetchNext);
         const { entries, lastKey, hasMore } = page;
         const { range, crossShardSnapshot } = state;
@@ -292,7 +326,7 @@ export class Scanner {
    * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
    * needed. If the shard has split, retries with a newer shard map.
    */
-  async #fetchPage<K, V>(codec: Codec<K, V>, plan: ScanPlan, state: ScanState): Promise<FetchedPage<K, V>> {
+  async #fetchPage(plan: ScanPlan, state: ScanState): Promise<FetchedPage> {
     this.#lifecycle.assertOpen();
     const deadline = this.#clock.now() + plan.timeoutMs;
     let { linearizable } = plan;
@@ -313,13 +347,7 @@ export class Scanner {
         continue;
       }
       try {
-        return await this.#fetchPageFromShard(
-          codec,
-          { ...plan, linearizable },
-          { ...state, readSnapshot },
-          shard,
-          deadline,
-        );
+        return await this.#fetchPageFromShard({ ...plan, linearizable }, { ...state, readSnapshot }, shard, deadline);
       } catch (error) {
         if (!EraftError.is(error)) throw error;
         if (error.code === 'ERAFT_KEY_LOCKED' && !linearizable) {
@@ -335,22 +363,16 @@ export class Scanner {
     }
   }
 
-  async #fetchPageFromShard<K, V>(
-    codec: Codec<K, V>,
-    plan: ScanPlan,
-    state: ScanState,
-    shard: Shard,
-    deadline: number,
-  ): Promise<FetchedPage<K, V>> {
+  async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
-    const { linearizable, reverse, keysOnly, pageBytes } = plan;
+    const { linearizable, reverse, keysOnly, pageBytes = PAGE_BYTES_DEFAULT } = plan;
     // `SNAPSHOT.open` asks the node to open a new read snapshot.
     const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
     const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
     const { first, end } = clampToShard(state.range, shard);
     let generation = 0;
-    const rawPage = await this.#singleRequests.send({
+    const page = await this.#singleRequests.send({
       frame: encodeScanRequest({
         linearizable,
         minRevision,
@@ -379,23 +401,18 @@ export class Scanner {
         return copyPage(body, limit, snapshotId);
       },
     });
-    const entries = rawPage.entries.map((entry) =>
-      createEntry(codec.key(entry.key), codec.value(entry.value), entry.revision, entry.ttlMs),
-    );
-    return { page: { ...rawPage, entries }, shard, generation };
+    return { page, shard, generation };
   }
 }
 
-/**
- * Copies the options and their bounds, so that the caller can reuse its buffers. Validation happens when the scan
- * starts.
- */
-function copyOptions(options: ScanOptions | undefined): ScanOptions | undefined {
-  if (typeof options !== 'object' || options === null) return options;
-  const copied = { ...options };
-  for (const name of BOUNDS) {
-    const bound = copied[name];
-    if (types.isUint8Array(bound)) copied[name] = new Uint8Array(bound);
+/** Calls `compute` now, and returns a function that returns its result or throws its exception. */
+function deferException<T>(compute: () => T): () => T {
+  try {
+    const result = compute();
+    return () => result;
+  } catch (error) {
+    return () => {
+      throw error;
+    };
   }
-  return copied;
 }

@@ -12,7 +12,7 @@ import {
 import { FRAME } from '../../proto/frame.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError, type ClientLifecycle } from '../call.js';
-import { createCodec } from '../codec.js';
+import { RAW_ENTRIES } from '../entry-codec.js';
 import type { Command } from '../options.js';
 import type { SingleRequests } from '../single-request.js';
 import { assertCommandOk, type ResultDecoder, WriteCall } from '../writes/call.js';
@@ -50,8 +50,6 @@ export interface CommandResult {
    */
   readonly logEnd: ReturnType<typeof decodeChangeLogEnd> | undefined;
 }
-
-const BYTES_CODEC = createCodec('bytes', 'bytes');
 
 const COMMAND_RESULT_DECODER: ResultDecoder = {
   returnsOnlyRevision: false,
@@ -95,7 +93,7 @@ export class ChangeLogClient {
       if (signal?.aborted) throw abortError(signal, 'not-applied');
       this.#lifecycle.assertOpen();
       this.#writes.submit(
-        new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, /* keys */ []),
+        new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []),
         [command],
         signal,
       );

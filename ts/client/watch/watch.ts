@@ -1,16 +1,14 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
-import { assertBytes, byteLength } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError, type ClientLifecycle } from '../call.js';
-import type { Codec } from '../codec.js';
 import { createEntry } from '../entry.js';
+import type { EntryCodec } from '../entry-codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
 import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { BOUNDS, type Range, resolveRange } from '../range.js';
-import { keyEmpty } from '../size-errors.js';
 import { isHistoryLost, isTransientError, type RawChange } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import type { ChangePoller } from './poller.js';
@@ -51,8 +49,8 @@ export class Watcher {
    * Starts at once to determine the position from which changes are reported, but does not poll for changes until the
    * watch is iterated. Errors are thrown by the iteration.
    */
-  watch<K, V>(codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
-    const started = this.#startWatch(options);
+  watch<K, V>(codec: EntryCodec<K, V>, options: WatchOptions<unknown> | undefined): Watch<K, V> {
+    const started = this.#startWatch(codec, options);
     // Avoid an unhandled rejection if the watch is never iterated.
     started.catch(() => undefined);
     const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
@@ -68,11 +66,11 @@ export class Watcher {
     };
   }
 
-  async #startWatch(options: WatchOptions = {}): Promise<StartedWatch> {
+  async #startWatch(codec: EntryCodec<unknown, unknown>, options: WatchOptions<unknown> = {}): Promise<StartedWatch> {
     validateOptionNames('watch', options, OPTION_NAMES);
     const timeoutMs = validateTimeout(options.timeoutMs, this.#timeoutMs);
     const plan = {
-      range: parseWatchRange(options),
+      range: parseWatchRange(codec, options),
       initial: validateFlag(options.initial, 'initial'),
       isResumed: options.cursor !== undefined,
       timeoutMs,
@@ -98,7 +96,7 @@ export class Watcher {
   }
 
   async *#batchesUntilCancelled<K, V>(
-    codec: Codec<K, V>,
+    codec: EntryCodec<K, V>,
     started: Promise<StartedWatch>,
     controller: AbortController,
   ): AsyncGenerator<ChangeBatch<K, V>, void> {
@@ -125,7 +123,7 @@ export class Watcher {
   }
 
   async *#streamBatches<K, V>(
-    codec: Codec<K, V>,
+    codec: EntryCodec<K, V>,
     plan: WatchPlan & { readonly signal: AbortSignal },
     startingCursors: readonly ShardCursor[],
   ): AsyncGenerator<ChangeBatch<K, V>, never> {
@@ -168,13 +166,12 @@ export class Watcher {
   }
 }
 
-function parseWatchRange(options: WatchOptions): Range {
-  if (!('key' in options)) return resolveRange(options);
-  assertBytes(options.key, 'key');
-  if (byteLength(options.key) === 0) throw keyEmpty();
+function parseWatchRange(codec: EntryCodec<unknown, unknown>, options: WatchOptions<unknown>): Range {
+  if (!('key' in options)) return codec.encodeRange(options);
+  const key = codec.encodeKey(options.key);
   if (BOUNDS.some((name) => options[name] !== undefined))
     throw new TypeError('watch accepts either a key or a range, not both');
-  return resolveRange({ gte: options.key, lte: options.key });
+  return resolveRange({ gte: key, lte: key });
 }
 
 /**
@@ -199,9 +196,9 @@ function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
   return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
 }
 
-function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision, ttlMs }: RawChange): Change<K, V> {
-  if (kind === CHANGE.delete) return { type: 'delete', key: codec.key(key), revision };
-  return { type: 'put', ...createEntry(codec.key(key), codec.value(value), revision, ttlMs) };
+function decodeChange<K, V>(codec: EntryCodec<K, V>, { kind, key, value, revision, ttlMs }: RawChange): Change<K, V> {
+  if (kind === CHANGE.delete) return { type: 'delete', key: codec.decodeKey(key), revision };
+  return { type: 'put', ...codec.decodeEntry(createEntry(key, value, revision, ttlMs)) };
 }
 
 function createBatch<K, V>(changes: readonly Change<K, V>[], shardCursors: readonly ShardCursor[]): ChangeBatch<K, V> {

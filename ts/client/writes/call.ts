@@ -6,8 +6,8 @@ import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call, type PendingCalls } from '../call.js';
-import type { Codec } from '../codec.js';
 import { createEntry } from '../entry.js';
+import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
 import type { Command } from '../options.js';
 import type { RangeDeletion } from './range-deletion.js';
@@ -37,12 +37,9 @@ export interface ResultDecoder {
 
 export class WriteCall extends Call {
   readonly decoder: ResultDecoder;
-  /**
-   * The keys to put in the returned entries, in the caller's encoding: the written key, or for a transaction the keys
-   * of its conditions.
-   */
-  readonly keys: readonly unknown[];
-  readonly codec: Codec<unknown, unknown>;
+  /** The stored keys of the returned entries: the written key, or for a transaction the keys of its conditions. */
+  readonly keys: readonly RetainedBytes[];
+  readonly codec: EntryCodec<unknown, unknown>;
   location: WriteLocation | undefined;
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
@@ -64,8 +61,8 @@ export class WriteCall extends Call {
     resolve: (value: never) => void,
     reject: (error: unknown) => void,
     decoder: ResultDecoder,
-    codec: Codec<unknown, unknown>,
-    keys: readonly unknown[],
+    codec: EntryCodec<unknown, unknown>,
+    keys: readonly RetainedBytes[],
   ) {
     super(deadline, reject, resolve);
     this.decoder = decoder;
@@ -165,12 +162,18 @@ function decodePreviousEntry(call: WriteCall, result: ResultReader, revision: nu
       revision,
       `its previous value of ${result.valueBytes} bytes did not fit in the response`,
     );
-  return decodeEntry(call, /* keyIndex */ 0, result);
+  try {
+    return decodeEntry(call, /* keyIndex */ 0, result);
+  } catch (error) {
+    // Passing the error on would wrongly suggest that the write was not applied.
+    throw appliedWithoutResult(revision, `the client ${(error as Error).message}`, error);
+  }
 }
 
 function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): Entry<unknown, unknown> {
+  const key = call.keys[keyIndex] as RetainedBytes;
   const ttlMs = result.number || undefined;
-  return createEntry(call.keys[keyIndex], call.codec.value(result.copyValue()), result.revision, ttlMs);
+  return call.codec.decodeEntry(createEntry(key, result.copyValue(), result.revision, ttlMs));
 }
 
 export const REVISION_ONLY_DECODER: ResultDecoder = {
@@ -219,6 +222,17 @@ export const TOUCH_DECODER: ResultDecoder = {
   },
 };
 
+/** For the commit of a callback transaction, which needs to know only whether all conditions held. */
+export const COMMIT_DECODER: ResultDecoder = {
+  returnsOnlyRevision: false,
+  decode(_call, result): boolean {
+    const hasConflict = result.commandStatus === COMMAND_STATUS.conditionFailed;
+    if (hasConflict) skipFailedConditions(result);
+    else assertCommandOk(result, 'transaction');
+    return !hasConflict;
+  },
+};
+
 export function deleteRangeDecoderFor(deletion: RangeDeletion): ResultDecoder {
   return {
     returnsOnlyRevision: false,
@@ -252,8 +266,7 @@ export const SWAP_DECODER = {
         if (!isOmitted) failed.push({ index, current: result.present ? decodeEntry(call, index, result) : undefined });
       } catch (cause) {
         // Keep consuming the remaining conditions, because the results of other calls follow them.
-        const reason = `a condition failed and nothing was changed, but its entry is unreadable: ${(cause as Error).message}`;
-        decodeError ??= new EraftError('ERAFT_BAD_REQUEST', reason, { cause });
+        decodeError ??= cause as EraftError;
       }
     }
     if (decodeError !== undefined) throw decodeError;
@@ -336,7 +349,7 @@ function settleOne(
   } catch (error) {
     // A failed transaction's values did not fit in the response. They may fit if it is sent alone.
     if (error instanceof EntriesOmittedError && !isOnlyCall) return false;
-    pending.reject(call, toCallError(error, revision));
+    pending.reject(call, toCallError(error));
     return true;
   }
   // `deletion` is the progress of a `deleteRange` call, and is undefined for other calls.
@@ -345,15 +358,12 @@ function settleOne(
   return true;
 }
 
-function toCallError(error: unknown, revision: number): unknown {
+function toCallError(error: unknown): unknown {
   if (error instanceof EntriesOmittedError)
     return new EraftError(
       'ERAFT_FRAME_TOO_LARGE',
       'conditions failed and nothing was changed, but their entries are too large for one response. Use fewer conditions on large values',
     );
-  // A TypeError means that the key's previous value, which the call asked for, is not valid UTF-8. Passing it on would
-  // wrongly suggest that the write was not applied.
-  if (error instanceof TypeError) return appliedWithoutResult(revision, error.message, error);
   return error;
 }
 

@@ -16,8 +16,9 @@
 import { type Clock, type Random, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, UINT32_MAX } from '../../base/limits.js';
-import type { Condition } from '../../client/key-value.js';
-import { conditionCommand, operationCommand, transactCommand } from '../../client/options.js';
+import type { KeyCondition } from '../../client/key-value.js';
+import { transactCommand } from '../../client/options.js';
+import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { isUnassignedGroup } from '../../kv/admin/system-keys.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import {
@@ -186,7 +187,7 @@ export class IdempotentWriter {
 /** The encoding is deterministic, so a retried write produces identical bytes. */
 function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffer {
   const commands = new CommandBuffer();
-  const list = [...when.map(conditionCommand), ...operations.map(operationCommand)];
+  const list = [...when.map((each) => conditionCommand(each)), ...operations.map((each) => operationCommand(each))];
   // Several commands become the sub-commands of one transaction command. The first command carries the flags.
   if (list.length > 1) list.unshift(transactCommand(list.length));
   for (const [i, { kind, parts, key, value, number }] of list.entries())
@@ -241,7 +242,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
   return success;
 }
 
-function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
+function failedConditions(result: ResultReader, when: readonly KeyCondition[]): FailedCondition[] {
   const failed: FailedCondition[] = [];
   while (result.next()) {
     // Despite its name, `conditionCount` holds the condition's index in `when` here.

@@ -2,7 +2,7 @@
 // second form works for every key, because many clients remove the path segments `.` and `..`, even if they are
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
-import type { Condition, KeyValue, Operation } from '../../client/key-value.js';
+import type { KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
@@ -112,10 +112,10 @@ function parseOperation(query: Query, key: Uint8Array, body: Uint8Array): Operat
  * Converts the If-Match and If-None-Match headers to write conditions. A key's ETag is its revision, a number that
  * grows with each write.
  */
-function parseConditions({ request }: Exchange, key: Uint8Array): Condition[] {
+function parseConditions({ request }: Exchange, key: Uint8Array): KeyCondition[] {
   const ifMatch = request.header('if-match');
   const ifNoneMatch = request.header('if-none-match');
-  const when: Condition[] = [];
+  const when: KeyCondition[] = [];
   if (ifMatch === '*') when.push({ key, exists: true });
   else if (ifMatch !== '') when.push({ key, revision: parseEtagRevision(ifMatch, 'If-Match') });
   if (ifNoneMatch === '*') when.push({ key, exists: false });

@@ -1,6 +1,7 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
-import { operationCommand } from '../../client/options.js';
+
 import { BOUNDS, resolveRange } from '../../client/range.js';
+import { operationCommand } from '../../client/writes/transact-commands.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';

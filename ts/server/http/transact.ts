@@ -1,8 +1,8 @@
 // POST /v1/transact: applies several operations atomically if all conditions hold.
 
 import { LIMITS } from '../../base/limits.js';
-import type { Condition, Operation } from '../../client/key-value.js';
-import { operationCommand } from '../../client/options.js';
+import type { KeyCondition, Operation } from '../../client/key-value.js';
+import { operationCommand } from '../../client/writes/transact-commands.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
@@ -64,7 +64,7 @@ function parseOperation(value: unknown, index: number): Operation {
   return kind === 'put' ? { put: key, value: bytes, ...expiry } : { append: key, value: bytes };
 }
 
-function parseCondition(value: unknown, index: number): Condition {
+function parseCondition(value: unknown, index: number): KeyCondition {
   const path = `when[${index}]`;
   const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists']);
   const key = requireJsonBytes(condition.key, `${path}.key`);

@@ -1,7 +1,7 @@
 // The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
 // idempotent-writer.ts handles requests that have one.
 import { toJsonBytes } from '../../base/bytes.js';
-import type { CallOptions, Condition, KeyValue, Operation } from '../../client/key-value.js';
+import type { CallOptions, KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
 import type { BackendRequest } from '../backends/backend.js';
 import { HttpProblem } from './problem.js';
 
@@ -9,7 +9,7 @@ import { HttpProblem } from './problem.js';
 export interface HttpWrite {
   readonly operations: readonly Operation[];
   /** The conditions that must all hold for the operations to be applied. */
-  readonly when: readonly Condition[];
+  readonly when: readonly KeyCondition[];
 }
 
 /** `length` is the value's new length after a single append, and `value` is the new number after a single increment. */

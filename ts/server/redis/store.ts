@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import { createCodec } from '../../client/codec.js';
+import { RAW_ENTRIES } from '../../client/entry-codec.js';
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
 import type { Command } from '../../client/options.js';
 import { createCommand } from '../../client/options.js';
@@ -104,7 +104,6 @@ export class RedisResult {
   }
 }
 
-const BYTES_CODEC = createCodec(/* keys */ 'bytes', /* values */ 'bytes');
 const RESULT_DECODER: ResultDecoder = {
   // The commands' replies are needed too.
   returnsOnlyRevision: false,
@@ -236,7 +235,7 @@ export class RedisStore extends KeyValueClient {
           reject(error);
         },
         RESULT_DECODER,
-        BYTES_CODEC,
+        RAW_ENTRIES,
         /* keys */ [],
       );
       writes.submit(call, commands, /* signal */ undefined);

@@ -1,0 +1,175 @@
+// The built-in codecs, which convert an application's keys and values to bytes and back.
+import { types } from 'node:util';
+import type { TupleItem } from 'fdb-tuple';
+import { assertBytes, type OwnedBytes, typeName } from '../base/bytes.js';
+import type { Codec, Encoding, EncodingName, Schema, Tuple } from './key-value.js';
+import { pack, unpack } from './tuple-layer.js';
+
+const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+export const BYTES_CODEC: Codec<OwnedBytes> = { encode: (bytes) => bytes, decode: (bytes) => bytes };
+
+export const UTF8_CODEC: Codec<string> = {
+  encode(text) {
+    if (typeof text !== 'string') throw new TypeError(`expected a string, not ${typeName(text)}`);
+    return text;
+  },
+  decode: (bytes) => STRICT_UTF8.decode(bytes),
+};
+
+// JSON.
+
+export const JSON_CODEC: Codec<unknown> = {
+  encode: (value) => stringify(value, /* allowsToJson */ false),
+  decode: (bytes) => JSON.parse(STRICT_UTF8.decode(bytes)),
+};
+
+/** Like `JSON.stringify`, but throws a TypeError where that function would silently change or drop data. */
+function stringify(value: unknown, allowsToJson: boolean): string {
+  const text = JSON.stringify(value); // This call rejects cycles, so the search below ends.
+  const problem = findNonJson(value, allowsToJson);
+  if (problem !== undefined) throw new TypeError(`$${problem}, which JSON cannot preserve; convert it first`);
+  return text;
+}
+
+/** Returns the path and type of the first part of `value` that would not survive a round trip through JSON. */
+function findNonJson(value: unknown, allowsToJson: boolean): string | undefined {
+  if (value === null || typeof value === 'string' || typeof value === 'boolean') return undefined;
+  if (typeof value === 'number') return Number.isFinite(value) ? undefined : ` is ${value}`;
+  const hasToJson = typeof (value as { toJSON?: unknown } | undefined)?.toJSON === 'function';
+  if (hasToJson && allowsToJson) return undefined;
+  const isArray = Array.isArray(value);
+  if (hasToJson || !(isArray || Object.prototype.toString.call(value) === '[object Object]'))
+    return ` has the type ${typeName(value)}`;
+  for (const name of isArray ? value.keys() : Object.keys(value as object)) {
+    const member = (value as Record<string | number, unknown>)[name];
+    // An undefined property is omitted, and is therefore read as undefined again.
+    const problem = member === undefined && !isArray ? undefined : findNonJson(member, allowsToJson);
+    if (problem !== undefined) return `.${name}${problem}`;
+  }
+  return undefined;
+}
+
+/** Returns the output of `schema` for a parsed JSON value, or throws if the schema rejects the value. */
+function applySchema<T>(schema: Schema<T>, value: unknown): T {
+  const result = '~standard' in schema ? schema['~standard'].validate(value) : schema(value);
+  if (types.isPromise(result)) {
+    result.catch(() => undefined);
+    throw new TypeError('the schema must be synchronous');
+  }
+  if ('~standard' in schema) {
+    const { value: output, issues } = result as { value: T; issues?: readonly SchemaIssue[] };
+    if (issues) throw new TypeError(issues.map(formatIssue).join('; '));
+    return output;
+  }
+  if (result === undefined || (typeof result === 'boolean' && typeof value !== 'boolean'))
+    throw new TypeError(`the schema function must return the value or throw, but it returned ${result}`);
+  return result as T;
+}
+
+interface SchemaIssue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[];
+}
+
+function formatIssue({ message, path = [] }: SchemaIssue): string {
+  return `${['$', ...path.map((part) => String(typeof part === 'object' ? part.key : part))].join('.')}: ${message}`;
+}
+
+// Tuples.
+
+const TUPLE_CODEC: Codec<Tuple> = {
+  encode: packTuple,
+  decode(bytes) {
+    const tuple = unpack(Buffer.from(bytes), /* noCanonicalize */ true).map(fromTupleItem);
+    // The library accepts truncated input. Such a tuple would address another key than the one that was read.
+    if (!packTuple(tuple).equals(bytes)) throw new TypeError('the bytes are not a complete tuple');
+    return tuple;
+  },
+  // No element starts with 0xff. That byte follows the prefix only if its last string continues with a zero byte.
+  prefixEnd: (prefix) => Buffer.concat([packTuple(prefix), Buffer.of(0xff)]),
+};
+
+function packTuple(tuple: Tuple): Buffer {
+  if (!Array.isArray(tuple)) throw new TypeError(`expected an array, not ${typeName(tuple)}`);
+  return pack(Array.from(tuple, toTupleItem));
+}
+
+function toTupleItem(element: unknown, index: number): TupleItem {
+  if (element === null || typeof element === 'boolean' || typeof element === 'bigint') return element;
+  // The format sorts all integers before all doubles, so every number is stored as a double. Adding 0 normalizes -0.
+  if (typeof element === 'number' && !Number.isNaN(element)) return { type: 'double', value: element + 0 };
+  if (types.isUint8Array(element)) return Buffer.from(element);
+  if (typeof element === 'string') {
+    assertBytes(element, `element ${index}`);
+    return element;
+  }
+  const actual = typeof element === 'number' ? element : typeName(element);
+  throw new TypeError(`element ${index} must be a string, number, bigint, boolean, null or Uint8Array, not ${actual}`);
+}
+
+function fromTupleItem(item: TupleItem): Tuple[number] {
+  if (typeof item === 'number') return BigInt(item);
+  if (typeof item !== 'object' || item === null) return item;
+  if (Buffer.isBuffer(item)) return new Uint8Array(item);
+  if ('type' in item && item.type === 'double') return item.value;
+  throw new TypeError('the tuple has an element of an unsupported type');
+}
+
+/**
+ * Codecs with a type parameter, for {@link KeyValue.as}.
+ *
+ * @example
+ * const prices = client.as(codecs.tuple<[shop: string, item: number]>(), codecs.json<{ cents: number }>());
+ * await prices.put(['berlin', 7], { cents: 450 });
+ */
+export const codecs = {
+  /**
+   * Stores values as JSON text. A write rejects with a `TypeError` if JSON would change the value, as it does for
+   * `NaN`, a `Map` or a `Date`.
+   *
+   * @param schema - Validates the parsed JSON on every read, and before every write. With a schema, objects that have a
+   *   `toJSON` method are accepted, because the schema can convert them back. Without one, `T` is checked only by the
+   *   compiler.
+   */
+  json<T = unknown>(schema?: Schema<T>): Codec<T> {
+    if (schema === undefined) return JSON_CODEC as Codec<T>;
+    if (typeof schema !== 'function' && typeof schema?.['~standard']?.validate !== 'function')
+      throw new TypeError('schema must be a function or a Standard Schema, such as one of Zod or Valibot');
+    return {
+      encode(value) {
+        const text = stringify(value, /* allowsToJson */ true);
+        applySchema(schema, JSON.parse(text));
+        return text;
+      },
+      decode: (bytes) => applySchema(schema, JSON_CODEC.decode(bytes)),
+    };
+  },
+
+  /**
+   * Stores a {@link Tuple} so that keys sort element by element, and numbers by their value. A `prefix` matches whole
+   * elements. The format is that of
+   * [FoundationDB's tuple layer](https://github.com/apple/foundationdb/blob/main/design/tuple.md), with a `number` as a
+   * double and a `bigint` as an integer.
+   */
+  tuple<T extends Tuple = Tuple>(): Codec<T> {
+    return TUPLE_CODEC as Codec<T>;
+  },
+};
+
+const CODECS_BY_NAME: { readonly [Name in EncodingName]: Codec<Encoding[Name]> } = {
+  bytes: BYTES_CODEC,
+  utf8: UTF8_CODEC,
+  json: JSON_CODEC,
+  tuple: TUPLE_CODEC,
+};
+
+/** Returns the codec that an argument of `KeyValue.as` selects. @throws TypeError */
+export function resolveCodec(choice: EncodingName | Codec<unknown>): Codec<unknown> {
+  const codec = typeof choice === 'string' ? CODECS_BY_NAME[choice] : choice;
+  if (typeof codec?.encode === 'function' && typeof codec.decode === 'function') return codec;
+  const actual = typeof choice === 'string' ? `'${choice}'` : typeName(choice);
+  throw new TypeError(
+    `an encoding must be 'utf8', 'bytes', 'json', 'tuple' or an object with encode and decode methods, not ${actual}`,
+  );
+}

@@ -1,0 +1,164 @@
+// Converts between the keys, values and ranges of a handle and those that are stored. A *stored key* is the handle's
+// namespace followed by the encoded key. Everything below the handle works with stored keys.
+import { inspect } from 'node:util';
+import { assertBytes, type Bytes, byteLength, copyBytes, type OwnedBytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+import { BYTES_CODEC, JSON_CODEC, UTF8_CODEC } from './codecs.js';
+import { createEntry } from './entry.js';
+import { formatKey } from './format-key.js';
+import type { Codec, Entry, KeyRange } from './key-value.js';
+import { BOUNDS, intersect, type Range, resolveRange } from './range.js';
+import { keyEmpty, keyTooLarge } from './size-errors.js';
+
+/** Bytes that the application cannot modify, so that a pending call may keep them and a result may contain them. */
+export type RetainedBytes = string | OwnedBytes;
+
+export function retain(bytes: Bytes): RetainedBytes {
+  return typeof bytes === 'string' ? bytes : copyBytes(bytes);
+}
+
+/** The namespace and the two codecs of a handle. The `encode` methods throw a TypeError for an invalid argument. */
+export class EntryCodec<K, V> {
+  readonly #keys: Codec<K>;
+  readonly #values: Codec<V>;
+  /** Empty if the handle addresses the whole store. */
+  readonly namespace: Bytes;
+  readonly #namespaceBytes: number;
+  /** True if values are text or bytes, which may be empty and may be concatenated. */
+  readonly #hasUnstructuredValues: boolean;
+
+  constructor(keys: Codec<K>, values: Codec<V>, namespace: Bytes = '') {
+    this.#keys = keys;
+    this.#values = values;
+    this.namespace = namespace;
+    this.#namespaceBytes = byteLength(namespace);
+    this.#hasUnstructuredValues = values === (BYTES_CODEC as unknown) || values === (UTF8_CODEC as unknown);
+  }
+
+  /** Returns the codec for the namespace `prefix` inside this one. */
+  withNamespace(prefix: Bytes): EntryCodec<K, V> {
+    assertBytes(prefix, 'prefix');
+    if (prefix.length === 0) throw new RangeError('the prefix of a namespace must not be empty');
+    const shortestKeyBytes = this.#namespaceBytes + byteLength(prefix) + 1;
+    if (shortestKeyBytes > LIMITS.keyBytesMax) throw keyTooLarge(shortestKeyBytes, LIMITS.keyBytesMax);
+    return new EntryCodec(this.#keys, this.#values, this.#addNamespace(retain(prefix)));
+  }
+
+  /** Returns the stored key, which may be the caller's own buffer. `name` names the argument in errors. */
+  encodeKey(key: unknown, name = 'key'): Bytes {
+    const encoded = encode(this.#keys, key, name);
+    if (encoded.length === 0) throw keyEmpty();
+    return this.#addNamespace(encoded);
+  }
+
+  encodeValue(value: unknown, name = 'value'): Bytes {
+    return encode(this.#values, value, name);
+  }
+
+  /** Returns the stored keys that satisfy all bounds. They always lie inside the namespace. */
+  encodeRange(bounds: KeyRange<unknown>): Range {
+    const stored: KeyRange = {};
+    for (const name of BOUNDS)
+      if (bounds[name] !== undefined) stored[name] = this.#addNamespace(encode(this.#keys, bounds[name], name));
+    let range = resolveRange(stored);
+    const prefixEnd = bounds.prefix === undefined ? undefined : this.#keys.prefixEnd?.(bounds.prefix as K);
+    if (prefixEnd !== undefined) range = intersect(range, resolveRange({ lt: this.#addNamespace(prefixEnd) }));
+    if (this.#namespaceBytes === 0) return range;
+    // The stored key that equals the namespace is outside it, because keys are never empty.
+    return intersect(range, resolveRange({ prefix: this.namespace, gt: this.namespace }));
+  }
+
+  /** Encodes the argument of `append`, which would corrupt a structured value. */
+  encodeSuffix(suffix: unknown, name: string): Bytes {
+    if (!this.#hasUnstructuredValues)
+      throw new TypeError("append needs a handle with 'utf8' or 'bytes' values; change other values in a transaction");
+    return this.encodeValue(suffix, name);
+  }
+
+  /** The node computes the result of `increment`, so a schema or a custom codec could not check it. */
+  assertCanIncrement(): void {
+    if (this.#hasUnstructuredValues || this.#values === JSON_CODEC) return;
+    throw new TypeError(
+      "increment needs a handle with 'utf8', 'bytes' or 'json' values and no schema; use get and put in a transaction",
+    );
+  }
+
+  /** Encodes the value of a lock. A lock is a key, so the handle's scans and watches must be able to decode it. */
+  encodeLockValue(value: unknown): Bytes {
+    if (value !== undefined) return this.encodeValue(value);
+    if (this.#hasUnstructuredValues) return '';
+    if (this.#values === JSON_CODEC) return 'null';
+    throw new TypeError(
+      "a lock is stored as a key, so it needs a value for this handle's codec; pass value, or lock through another handle",
+    );
+  }
+
+  /** @throws ERAFT_DECODE_FAILED */
+  decodeKey(storedKey: RetainedBytes): K {
+    const isText = this.#keys === (UTF8_CODEC as unknown) && typeof this.namespace === 'string';
+    if (isText && typeof storedKey === 'string') return storedKey.slice(this.namespace.length) as K;
+    const bytes = typeof storedKey === 'string' ? copyBytes(storedKey) : storedKey;
+    try {
+      return this.#keys.decode(this.#namespaceBytes === 0 ? bytes : bytes.subarray(this.#namespaceBytes));
+    } catch (cause) {
+      throw decodeFailed(`the key ${formatKey(storedKey)}`, storedKey, cause);
+    }
+  }
+
+  /** The result may share memory with `bytes`. @throws ERAFT_DECODE_FAILED */
+  decodeValue(bytes: OwnedBytes, storedKey: Bytes): V {
+    try {
+      return this.#values.decode(bytes);
+    } catch (cause) {
+      throw decodeFailed(`the value of the key ${this.#describeKey(storedKey)}`, storedKey, cause);
+    }
+  }
+
+  /** Decodes the key and value of `stored`, and keeps its other fields. @throws ERAFT_DECODE_FAILED */
+  decodeEntry(stored: Entry<RetainedBytes, OwnedBytes>, isValueOmitted = false): Entry<K, V> {
+    const key = this.decodeKey(stored.key);
+    const hasValue = !isValueOmitted || this.#hasUnstructuredValues;
+    const value = hasValue ? this.decodeValue(stored.value, stored.key) : (undefined as V);
+    return createEntry(key, value, stored.revision, stored.ttlMs);
+  }
+
+  /** Formats a key as the application wrote it. */
+  #describeKey(storedKey: Bytes): string {
+    const key = this.decodeKey(retain(storedKey));
+    const text = key instanceof Uint8Array ? formatKey(key) : inspect(key, { breakLength: Number.POSITIVE_INFINITY });
+    return this.#namespaceBytes === 0 ? text : `${text} in the namespace ${formatKey(this.namespace)}`;
+  }
+
+  #addNamespace(key: Bytes): Bytes {
+    if (this.#namespaceBytes === 0) return key;
+    if (typeof key === 'string' && typeof this.namespace === 'string') return this.namespace + key;
+    return Buffer.concat([Buffer.from(this.namespace), Buffer.from(key)]);
+  }
+}
+
+/** The codec of `Client` and `Store` themselves: bytes, and no namespace. */
+export const RAW_ENTRIES = new EntryCodec(BYTES_CODEC, BYTES_CODEC);
+
+function encode(codec: Codec<unknown>, argument: unknown, name: string): Bytes {
+  try {
+    if (codec !== BYTES_CODEC) {
+      const encoded = codec.encode(argument);
+      assertBytes(encoded, 'its encoded form');
+      return encoded;
+    }
+  } catch (cause) {
+    throw new TypeError(`invalid ${name}: ${describeCause(cause)}`, { cause });
+  }
+  assertBytes(argument, name);
+  return argument;
+}
+
+function decodeFailed(subject: string, storedKey: Bytes, cause: unknown): EraftError {
+  const message = `cannot decode ${subject}: ${describeCause(cause)}. Read it with as('bytes', 'bytes') to inspect it`;
+  return new EraftError('ERAFT_DECODE_FAILED', message, { cause, key: copyBytes(storedKey) });
+}
+
+function describeCause(cause: unknown): string {
+  return (cause as Error | undefined)?.message ?? String(cause);
+}

@@ -1,0 +1,169 @@
+// One run of a transaction's callback. Reads go to the cluster and are recorded, and writes are buffered. All keys here
+// are stored keys (entry-codec.ts).
+import { type Bytes, compareBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
+import type { Command } from '../options.js';
+import { intersect, type Range, resolveRange } from '../range.js';
+import type { RequestOptions, TransactionBackend } from './backend.js';
+import { ReadSet } from './read-set.js';
+import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';
+
+/** Up to this size of values, reading keys again is a cheaper validation than a log entry. */
+const REREAD_BYTES_MAX = 1 * MiB;
+
+/** A key that a scan passes, because it is stored, written or both. */
+interface ScanItem {
+  readonly key: Uint8Array;
+  readonly stored?: StoredEntry;
+  readonly writes: KeyWrites;
+}
+
+export class Attempt {
+  readonly #backend: TransactionBackend;
+  readonly #options: RequestOptions;
+  readonly #assertInTime: () => void;
+  readonly #reads = new ReadSet();
+  readonly #writes = new WriteSet();
+  #pointReadCount = 0;
+  #pendingReadCount = 0;
+  #hasEnded = false;
+  /** The first error of a read from the cluster. The attempt cannot commit then, even if the callback catches it. */
+  readError: unknown;
+
+  constructor(backend: TransactionBackend, options: RequestOptions, assertInTime: () => void) {
+    this.#backend = backend;
+    this.#options = options;
+    this.#assertInTime = assertInTime;
+  }
+
+  get hasWrites(): boolean {
+    return !this.#writes.isEmpty;
+  }
+
+  get hasPendingReads(): boolean {
+    return this.#pendingReadCount > 0;
+  }
+
+  /** Called when the callback has returned or thrown. */
+  end(): void {
+    this.#hasEnded = true;
+  }
+
+  write(command: Command): void {
+    this.#assertActive();
+    this.#writes.add(command);
+  }
+
+  /** Reads keys as they are after the writes so far. The keys must not be modified afterwards. */
+  async read(keys: readonly Bytes[]): Promise<(StoredEntry | undefined)[]> {
+    this.#assertActive();
+    const writes = keys.map((key) => this.#writes.of(key));
+    const storedKeys = this.hasWrites ? keys.filter((_, i) => needsStoredEntry(writes[i] as KeyWrites)) : keys;
+    let stored: (StoredEntry | undefined)[];
+    this.#pendingReadCount++;
+    try {
+      this.#assertInTime();
+      stored = await (storedKeys.length === 0 ? [] : this.#backend.read(storedKeys, this.#options));
+      this.#pointReadCount++;
+      for (let i = 0; i < storedKeys.length; i++) this.#reads.addKey(storedKeys[i] as Bytes, stored[i]);
+    } catch (error) {
+      this.readError ??= error;
+      throw error;
+    } finally {
+      this.#pendingReadCount--;
+    }
+    let next = 0;
+    return writes.map((each) => applyWrites(needsStoredEntry(each) ? stored[next++] : undefined, each));
+  }
+
+  /** Scans a range as it is after the writes so far. Only the part that the caller consumes is recorded as read. */
+  async *scan(range: Range, reverse: boolean, limit: number): AsyncGenerator<StoredEntry, void> {
+    this.#assertActive();
+    let remaining = limit;
+    if (remaining === 0) return;
+    const scanned = this.#reads.addRange();
+    for await (const { key, stored, writes } of this.#mergeWithWrites(range, reverse, limit)) {
+      if (stored !== undefined) {
+        this.#reads.addKey(key, stored);
+        scanned.count++;
+      }
+      scanned.range = intersect(range, resolveRange(reverse ? { gte: key } : { lte: key }));
+      const entry = applyWrites(stored, writes);
+      if (entry === undefined) continue;
+      yield entry;
+      if (--remaining === 0) return;
+    }
+    scanned.range = range;
+  }
+
+  /** Yields the stored and the written keys of a range in scan order, at least until `limit` of them exist. */
+  async *#mergeWithWrites(range: Range, reverse: boolean, limit: number): AsyncGenerator<ScanItem, void> {
+    const written = this.#writes.inRange(range);
+    if (reverse) written.reverse();
+    // Each written key can hide one stored key.
+    const storedLimit = Math.min(limit + written.length, Number.MAX_SAFE_INTEGER);
+    for await (const stored of this.#scanStored(range, reverse, storedLimit)) {
+      const key = stored.key.slice(); // The application may modify `stored.key`.
+      const order = (): number => (written[0] ? compareBytes(written[0].key, key) * (reverse ? -1 : 1) : 1);
+      while (order() < 0) yield written.shift() as ScanItem;
+      yield { key, stored, writes: order() === 0 ? (written.shift() as ScanItem).writes : NO_WRITES };
+    }
+    yield* written;
+  }
+
+  async *#scanStored({ first, end }: Range, reverse: boolean, limit: number) {
+    const bounds = end.length === 0 ? { gte: first } : { gte: first, lt: end };
+    const iterator = this.#backend.scan({ ...bounds, reverse, limit, ...this.#options })[Symbol.asyncIterator]();
+    for (;;) {
+      let next: Awaited<ReturnType<typeof iterator.next>>;
+      this.#assertActive();
+      this.#pendingReadCount++;
+      try {
+        this.#assertInTime();
+        next = await iterator.next();
+      } catch (error) {
+        this.readError ??= error;
+        throw error;
+      } finally {
+        this.#pendingReadCount--;
+      }
+      if (next.done) return;
+      yield next.value;
+    }
+  }
+
+  /** Applies the writes if everything that was read is still current. Returns false otherwise. */
+  commit(): Promise<boolean> | false {
+    if (this.#reads.hasConflict) return false;
+    const parts = this.#reads.conditions();
+    this.#writes.appendTo(parts);
+    return this.#backend.commit(parts, this.#options);
+  }
+
+  /** Returns true if everything that was read was current at one instant since the attempt began. Writes nothing. */
+  async validate(): Promise<boolean> {
+    const { hasConflict, hasRanges, valueBytes } = this.#reads;
+    if (hasConflict) return false;
+    const conditions = this.#reads.conditions();
+    // A single point read is atomic by itself.
+    if (conditions.length === 0 || (!hasRanges && this.#pointReadCount === 1)) return true;
+    try {
+      if (hasRanges || valueBytes > REREAD_BYTES_MAX) return await this.#backend.commit(conditions, this.#options);
+      const keys = conditions.map(({ key }) => key);
+      const entries = await this.#backend.read(keys, this.#options);
+      return conditions.every(({ number }, i) => number === (entries[i]?.revision ?? 0));
+    } catch (cause) {
+      if (!EraftError.is(cause)) throw cause;
+      if (cause.code === 'ERAFT_FRAME_TOO_LARGE') return false; // The values have grown.
+      if (cause.outcome !== 'unknown') throw cause;
+      const code = cause.code === 'ERAFT_ABORTED' || cause.code === 'ERAFT_CLOSED' ? cause.code : 'ERAFT_UNAVAILABLE';
+      const message = `the reads of the transaction could not be validated (${cause.code}); nothing was changed`;
+      throw new EraftError(code, message, { cause, outcome: 'not-applied' });
+    }
+  }
+
+  #assertActive(): void {
+    if (this.#hasEnded) throw new TypeError('tx was used after its callback had ended. Is an await missing?');
+  }
+}

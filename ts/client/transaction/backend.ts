@@ -1,0 +1,73 @@
+// The requests that callback transactions send. All keys are stored keys, and all reads are linearizable.
+import type { Bytes } from '../../base/bytes.js';
+import { CONSISTENCY } from '../../proto/read-batch.js';
+import { abortError, type ClientLifecycle, type Turn } from '../call.js';
+import { BYTES_CODEC } from '../codecs.js';
+import { EntryCodec, RAW_ENTRIES, type RetainedBytes, retain } from '../entry-codec.js';
+import type { ScanOptions } from '../key-value.js';
+import { type Command, transactCommand } from '../options.js';
+import { ReadCall } from '../reads/call.js';
+import type { ReadRouter } from '../reads/router.js';
+import type { Scanner } from '../reads/scan.js';
+import { COMMIT_DECODER, WriteCall } from '../writes/call.js';
+import type { WriteRouter } from '../writes/router.js';
+import type { StoredEntry } from './write-set.js';
+
+export interface RequestOptions {
+  readonly signal: AbortSignal | undefined;
+  readonly timeoutMs: number;
+}
+
+const LINEARIZABLE = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: 0 };
+
+/** Leaves entries as they are stored, because the transaction must record a read even if it cannot be decoded. */
+class StoredEntryCodec extends EntryCodec<RetainedBytes, StoredEntry['value']> {
+  override decodeEntry(stored: StoredEntry): StoredEntry {
+    return stored;
+  }
+}
+const STORED_ENTRIES = new StoredEntryCodec(BYTES_CODEC, BYTES_CODEC);
+
+export class TransactionBackend {
+  readonly #reads: ReadRouter;
+  readonly #writes: WriteRouter;
+  readonly #scanner: Scanner;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #turn: Turn;
+
+  constructor(reads: ReadRouter, writes: WriteRouter, scanner: Scanner, lifecycle: ClientLifecycle, turn: Turn) {
+    this.#reads = reads;
+    this.#writes = writes;
+    this.#scanner = scanner;
+    this.#lifecycle = lifecycle;
+    this.#turn = turn;
+  }
+
+  /** Reads at least one key, atomically. */
+  read(keys: readonly Bytes[], options: RequestOptions): Promise<(StoredEntry | undefined)[]> {
+    return new Promise((resolve, reject) => {
+      const deadline = this.#assertOpenAndGetDeadline(options);
+      const call = new ReadCall(deadline, resolve, reject, 'entries', STORED_ENTRIES, keys.map(retain), keys.length);
+      this.#reads.submit(call, keys, LINEARIZABLE, options.signal);
+    });
+  }
+
+  scan(options: ScanOptions) {
+    return this.#scanner.scan(RAW_ENTRIES, options);
+  }
+
+  /** Executes conditions and operations atomically. Resolves with false if a condition failed. */
+  commit(parts: readonly Command[], options: RequestOptions): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      const deadline = this.#assertOpenAndGetDeadline(options);
+      const call = new WriteCall(deadline, resolve, reject, COMMIT_DECODER, RAW_ENTRIES, /* keys */ []);
+      this.#writes.submit(call, [transactCommand(parts.length), ...parts], options.signal);
+    });
+  }
+
+  #assertOpenAndGetDeadline({ signal, timeoutMs }: RequestOptions): number {
+    if (signal?.aborted) throw abortError(signal, 'not-applied');
+    this.#lifecycle.assertOpen();
+    return this.#turn.now() + timeoutMs;
+  }
+}

@@ -1,0 +1,79 @@
+// What one attempt of a transaction has read, and the conditions that hold while all of it is still current.
+//
+// SAFETY: the conditions detect every change to what was read, including phantoms.
+// Claim:   if all conditions hold at one instant, each read would have returned the same keys and values then.
+// Why:     a key's revision never repeats, so an equal revision means an equal value. A scan records the revision of
+//          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
+// Assumes: `transact` evaluates all conditions atomically, also across shards.
+// Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.
+import { type Bytes, byteLength, toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { COMMAND } from '../../proto/command-batch.js';
+import type { Entry } from '../key-value.js';
+import { type Command, createCommand } from '../options.js';
+import { EMPTY_RANGE, type Range } from '../range.js';
+import { countCommand } from '../writes/transact-commands.js';
+
+/** The part of a scan that the callback has consumed, and the number of stored keys in it. */
+export interface ScannedRange {
+  range: Range;
+  count: number;
+}
+
+/** Returns a string that identifies a key and sorts like it. */
+export function keyId(key: Bytes): string {
+  if (typeof key !== 'string') return toLatin1(key);
+  return byteLength(key) === key.length ? key : toLatin1(Buffer.from(key));
+}
+
+export class ReadSet {
+  /** One `revisionIs` condition for each key, by `keyId`. */
+  readonly #keys = new Map<string, Command>();
+  readonly #ranges: ScannedRange[] = [];
+  /** True if a key has changed between two reads, so that validation cannot succeed. */
+  hasConflict = false;
+  /** The total size of the values that were read. */
+  valueBytes = 0;
+
+  get hasRanges(): boolean {
+    return this.#ranges.length > 0;
+  }
+
+  /** Records a read. `key` must not be modified afterwards. @throws ERAFT_BATCH_TOO_LARGE */
+  addKey(key: Bytes, entry: Entry<unknown, Uint8Array> | undefined): void {
+    const id = keyId(key);
+    const revision = entry?.revision ?? 0;
+    const earlier = this.#keys.get(id);
+    if (earlier !== undefined) {
+      this.hasConflict ||= earlier.number !== revision;
+      return;
+    }
+    this.#assertNotFull();
+    this.#keys.set(id, createCommand(COMMAND.revisionIs, key, undefined, revision));
+    this.valueBytes += entry?.value.length ?? 0;
+  }
+
+  /** Records a scan, which updates the result as it advances. @throws ERAFT_BATCH_TOO_LARGE */
+  addRange(): ScannedRange {
+    this.#assertNotFull();
+    const scanned = { range: EMPTY_RANGE, count: 0 };
+    this.#ranges.push(scanned);
+    return scanned;
+  }
+
+  conditions(): Command[] {
+    const conditions = [...this.#keys.values()];
+    for (const { range, count } of this.#ranges) if (range !== EMPTY_RANGE) conditions.push(countCommand(range, count));
+    return conditions;
+  }
+
+  #assertNotFull(): void {
+    const readsMax = LIMITS.batchCommandsMax - 1; // The header of the transaction is a command too.
+    if (this.#keys.size + this.#ranges.length < readsMax) return;
+    throw new EraftError(
+      'ERAFT_BATCH_TOO_LARGE',
+      `a transaction can read and write at most ${readsMax} keys and ranges; divide it, or read from a snapshot`,
+    );
+  }
+}

@@ -1,0 +1,117 @@
+// Runs the callback of `KeyValue.transaction` until an attempt has no conflict. The algorithm is optimistic concurrency
+// control (Kung and Robinson, 1981), with validation and writes combined in one `transact` command.
+//
+// SAFETY: a transaction takes effect at most once, at one instant between its call and its result.
+// Why:     an attempt writes only in its commit, which also validates its reads (read-set.ts). Another attempt starts
+//          only if the commit reported a failed condition or a retryable error, both of which mean that it wrote nothing.
+// Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.
+import { Backoff } from '../../base/backoff.js';
+import type { Clock, Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { formatCount } from '../../base/format.js';
+import { onAbort } from '../abort.js';
+import { abortError, type ClientLifecycle } from '../call.js';
+import type { CallOptions } from '../key-value.js';
+import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
+import { Attempt } from './attempt.js';
+import type { TransactionBackend } from './backend.js';
+
+const BACKOFF = { initialMs: 2, maxMs: 500 };
+
+/** How a callback ended. */
+type Completion<R> = { readonly value: R } | { readonly error: unknown };
+
+export class TransactionRunner {
+  readonly #backend: TransactionBackend;
+  readonly #lifecycle: ClientLifecycle;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #timeoutMs: number;
+
+  constructor(
+    backend: TransactionBackend,
+    lifecycle: ClientLifecycle,
+    keepAliveClock: Clock,
+    random: Random,
+    timeoutMs: number,
+  ) {
+    this.#backend = backend;
+    this.#lifecycle = lifecycle;
+    this.#clock = keepAliveClock;
+    this.#random = random;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  async run<R>(callback: (attempt: Attempt) => R | PromiseLike<R>, options: CallOptions | undefined): Promise<R> {
+    validateOptionNames('transaction', options, CALL_OPTION_NAMES);
+    const signal = validateSignal(options);
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    const deadline = this.#clock.now() + timeoutMs;
+    let conflictCount = 0;
+    let lastError: EraftError | undefined;
+    let backoff: Backoff | undefined;
+    const assertInTime = (): void => {
+      if (this.#clock.now() >= deadline) throw lastError ?? deadlineError(timeoutMs, conflictCount);
+    };
+    for (;;) {
+      this.#lifecycle.assertOpen();
+      if (signal?.aborted) throw abortError(signal, 'not-applied');
+      // Each request has the whole timeout. Otherwise, a commit just before the deadline would have an unknown outcome.
+      const attempt = new Attempt(this.#backend, { signal, timeoutMs }, assertInTime);
+      let completion: Completion<R>;
+      try {
+        completion = { value: await callback(attempt) };
+      } catch (error) {
+        completion = { error };
+      }
+      let isValid = false;
+      try {
+        isValid = await finish(attempt, completion, assertInTime);
+        if (!isValid) [conflictCount, lastError] = [conflictCount + 1, undefined];
+      } catch (error) {
+        if (!EraftError.is(error) || !error.retryable) throw error;
+        lastError = error;
+      }
+      if (isValid && 'error' in completion) throw completion.error;
+      if (isValid && 'value' in completion) return completion.value;
+      assertInTime();
+      backoff ??= new Backoff(this.#clock, this.#random, { ...BACKOFF, maxMs: Math.min(BACKOFF.maxMs, timeoutMs / 4) });
+      await waitForBackoff(backoff, signal);
+      assertInTime();
+    }
+  }
+}
+
+/** Commits an attempt, or only validates its reads if the callback threw. Returns false after a conflict. */
+function finish(attempt: Attempt, completion: Completion<unknown>, assertInTime: () => void): Promise<boolean> | false {
+  attempt.end();
+  if (attempt.readError !== undefined) throw attempt.readError;
+  if ('error' in completion) return attempt.validate();
+  if (attempt.hasPendingReads)
+    throw new TypeError('the callback returned while a read was pending, so nothing was written. Is an await missing?');
+  if (!attempt.hasWrites) return attempt.validate();
+  assertInTime();
+  return attempt.commit();
+}
+
+/** Resolves after the next delay, or as soon as `signal` aborts. */
+function waitForBackoff(backoff: Backoff, signal: AbortSignal | undefined): Promise<void> {
+  return new Promise((resolve) => {
+    const stop = (): void => {
+      backoff.cancel();
+      removeAbortListener();
+      resolve();
+    };
+    const removeAbortListener = onAbort(signal, stop);
+    if (signal?.aborted) stop();
+    else backoff.wait(stop);
+  });
+}
+
+function deadlineError(timeoutMs: number, conflictCount: number): EraftError {
+  const summary = `the transaction did not commit within ${timeoutMs} ms, and nothing was changed`;
+  if (conflictCount === 0)
+    return new EraftError('ERAFT_DEADLINE_EXCEEDED', `${summary}. Shorten its callback, or raise timeoutMs`);
+  const cause = `other writes changed what it had read in ${formatCount(conflictCount, 'attempt')}`;
+  return new EraftError('ERAFT_CONFLICT', `${summary}: ${cause}. Read fewer keys, or use tx.increment for counters`);
+}

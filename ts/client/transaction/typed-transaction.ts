@@ -1,0 +1,104 @@
+// The `tx` argument of a transaction's callback: validates and encodes the arguments of each call, and passes it to
+// the current attempt. See `Transaction` in key-value.ts for the documentation of the methods.
+import { COMMAND } from '../../proto/command-batch.js';
+import { type EntryCodec, retain } from '../entry-codec.js';
+import type { Entry, Input, KeyValue, Transaction, TransactionScanOptions, TtlOptions } from '../key-value.js';
+import {
+  createCommand,
+  incrementCommand,
+  ttlFlags,
+  validateFlag,
+  validateInteger,
+  validateOptionNames,
+  validateTtl,
+} from '../options.js';
+import { BOUNDS } from '../range.js';
+import type { Attempt } from './attempt.js';
+
+/** Returns the codec of a handle. @throws TypeError if the handle belongs to another store or client. */
+export type CodecLookup = <K, V>(handle: KeyValue<K, V>) => EntryCodec<K, V>;
+
+const SCAN_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit'];
+const PUT_OPTION_NAMES = ['ttlMs', 'keepTtl'];
+
+export class TypedTransaction<K, V> implements Transaction<K, V> {
+  readonly #attempt: Attempt;
+  readonly #codec: EntryCodec<K, V>;
+  readonly #codecOf: CodecLookup;
+
+  constructor(attempt: Attempt, codec: EntryCodec<K, V>, codecOf: CodecLookup) {
+    this.#attempt = attempt;
+    this.#codec = codec;
+    this.#codecOf = codecOf;
+  }
+
+  with<OtherK, OtherV>(handle: KeyValue<OtherK, OtherV>): Transaction<OtherK, OtherV> {
+    return new TypedTransaction(this.#attempt, this.#codecOf(handle), this.#codecOf);
+  }
+
+  async get(key: Input<K>, options?: never): Promise<V | undefined> {
+    const [entry] = await this.#read([key], options);
+    return entry && this.#codec.decodeValue(entry.value, entry.key);
+  }
+
+  async getEntry(key: Input<K>, options?: never): Promise<Entry<K, V> | undefined> {
+    const [entry] = await this.#read([key], options);
+    return entry && this.#codec.decodeEntry(entry);
+  }
+
+  async getMany(keys: readonly Input<K>[], options?: never): Promise<(Entry<K, V> | undefined)[]> {
+    if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
+    return (await this.#read([...keys], options)).map((entry) => entry && this.#codec.decodeEntry(entry));
+  }
+
+  async has(key: Input<K>, options?: never): Promise<boolean> {
+    const [entry] = await this.#read([key], options);
+    return entry !== undefined;
+  }
+
+  scan(options: TransactionScanOptions<K> = {}): AsyncIterable<Entry<K, V>> {
+    validateOptionNames('a scan in a transaction', options, SCAN_OPTION_NAMES);
+    const { limit = Number.MAX_SAFE_INTEGER } = options;
+    validateInteger(limit, 'limit', /* min */ 0);
+    const reverse = validateFlag(options.reverse, 'reverse');
+    const [attempt, codec] = [this.#attempt, this.#codec];
+    const range = codec.encodeRange(options);
+    return {
+      async *[Symbol.asyncIterator]() {
+        for await (const entry of attempt.scan(range, reverse, limit)) yield codec.decodeEntry(entry);
+      },
+    };
+  }
+
+  put(key: Input<K>, value: Input<V>, options?: TtlOptions): void {
+    validateOptionNames('a put in a transaction', options, PUT_OPTION_NAMES);
+    const [storedKey, bytes] = [this.#encodeKey(key), retain(this.#codec.encodeValue(value))];
+    this.#attempt.write(createCommand(COMMAND.put, storedKey, bytes, validateTtl(options), ttlFlags(options)));
+  }
+
+  delete(key: Input<K>, options?: never): void {
+    assertNoOptions('delete', options);
+    this.#attempt.write(createCommand(COMMAND.delete, this.#encodeKey(key)));
+  }
+
+  increment(key: Input<K>, by = 1, options?: never): void {
+    assertNoOptions('increment', options);
+    validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
+    this.#codec.assertCanIncrement();
+    this.#attempt.write(incrementCommand(this.#encodeKey(key), by, /* no TTL */ 0));
+  }
+
+  #read(keys: readonly unknown[], options: unknown) {
+    assertNoOptions('a read', options);
+    return this.#attempt.read(keys.map((key) => this.#encodeKey(key)));
+  }
+
+  #encodeKey(key: unknown) {
+    return retain(this.#codec.encodeKey(key));
+  }
+}
+
+/** The `KeyValue` methods of the same names have options, which must not be ignored silently. */
+function assertNoOptions(method: string, options: unknown): void {
+  if (options !== undefined) throw new TypeError(`${method} has no options inside a transaction`);
+}

@@ -1,0 +1,83 @@
+// The writes that one attempt of a transaction has buffered, and their effect on the attempt's own reads.
+import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
+import { type RetainedBytes, retain } from '../entry-codec.js';
+import { formatKey } from '../format-key.js';
+import type { Entry } from '../key-value.js';
+import type { Command } from '../options.js';
+import { contains, type Range } from '../range.js';
+import { keyId } from './read-set.js';
+
+export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
+
+/** The buffered commands for one key, in call order. They are immutable, so a pending read sees no later write. */
+export type KeyWrites = readonly Command[];
+
+export const NO_WRITES: KeyWrites = [];
+
+export class WriteSet {
+  /** By `keyId`. */
+  readonly #writes = new Map<string, KeyWrites>();
+
+  get isEmpty(): boolean {
+    return this.#writes.size === 0;
+  }
+
+  /** Buffers a put, delete or increment. Its key and value must not be modified afterwards. */
+  add(command: Command): void {
+    const id = keyId(command.key);
+    this.#writes.set(id, replacesEntry(command) ? [command] : [...(this.#writes.get(id) ?? NO_WRITES), command]);
+  }
+
+  of(key: Bytes): KeyWrites {
+    return this.isEmpty ? NO_WRITES : (this.#writes.get(keyId(key)) ?? NO_WRITES);
+  }
+
+  /** Returns the written keys of `range`, in ascending order. */
+  inRange(range: Range): { key: Uint8Array; writes: KeyWrites }[] {
+    const written = Array.from(this.#writes, ([id, writes]) => ({ key: fromLatin1(id), writes }));
+    return written.filter(({ key }) => contains(range, key)).sort((a, b) => a.key.compare(b.key));
+  }
+
+  appendTo(commands: Command[]): void {
+    for (const writes of this.#writes.values()) for (const command of writes) commands.push(command);
+  }
+}
+
+function replacesEntry({ kind, flags }: Command): boolean {
+  return kind !== COMMAND.increment && (flags & COMMAND_FLAG.keepTtl) === 0;
+}
+
+/** Returns true if the entry after `writes` depends on the stored entry. */
+export function needsStoredEntry(writes: KeyWrites): boolean {
+  return writes[0] === undefined || !replacesEntry(writes[0]);
+}
+
+/**
+ * Returns the entry that a key will have after `writes`. A written entry has revision 0.
+ *
+ * @throws ERAFT_NOT_A_NUMBER or ERAFT_OUT_OF_RANGE if an increment will fail.
+ */
+export function applyWrites(stored: StoredEntry | undefined, writes: KeyWrites): StoredEntry | undefined {
+  return writes.reduce(applyWrite, stored);
+}
+
+function applyWrite(old: StoredEntry | undefined, command: Command): StoredEntry | undefined {
+  if (command.kind === COMMAND.delete) return undefined;
+  const isPut = command.kind === COMMAND.put;
+  const value = copyBytes(isPut ? command.value : String(incremented(old, command)));
+  const entry = { key: retain(command.key), value, revision: 0 };
+  const ttlMs = (replacesEntry(command) ? undefined : old?.ttlMs) ?? (isPut ? command.number : 0);
+  return ttlMs === 0 ? entry : { ...entry, ttlMs };
+}
+
+/** Follows `increment` in native/core/src/store/apply/operations.rs. */
+function incremented(old: StoredEntry | undefined, { key, number }: Command): number {
+  const text = old === undefined ? '0' : toLatin1(old.value);
+  if (!/^(0|-?[1-9]\d{0,18})$/.test(text))
+    throw new EraftError('ERAFT_NOT_A_NUMBER', `cannot increment ${formatKey(key)}: its value is not an integer`);
+  const sum = Number(BigInt(text) + BigInt(number));
+  if (Number.isSafeInteger(sum)) return sum;
+  throw new EraftError('ERAFT_OUT_OF_RANGE', `cannot increment ${formatKey(key)}: the result is outside ±(2^53 - 1)`);
+}
