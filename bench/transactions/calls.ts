@@ -1,5 +1,5 @@
 // Compares the same calls within one shard and across shards, in interleaved rounds. The cluster has three shards, each
-// led by a different node.
+// led by a different node. Also compares callback transactions with hand-written ones.
 import { seededRandom } from '../../ts/base/random.js';
 import { Client } from '../../ts/client/client.js';
 import type { CommonOptions } from '../lib/command.js';
@@ -22,8 +22,11 @@ const WARM_UP_SECONDS = 0.5;
 
 /** The distance in shards between consecutive keys of a call: 0 for a single-shard call, 1 for a cross-shard call. */
 type ShardStride = 0 | 1;
-/** @param n - The sequence number of the call, across all callers. */
-type Call = (stride: ShardStride, n: number, caller: number) => Promise<unknown>;
+/**
+ * @param variant - 0 for the baseline, and 1 for the candidate. Most cases use it as their `ShardStride`.
+ * @param n - The sequence number of the call, across all callers.
+ */
+type Call = (variant: 0 | 1, n: number, caller: number) => Promise<unknown>;
 
 interface CallMetrics {
   readonly rate: number;
@@ -101,11 +104,38 @@ export async function measureContention(shardedCluster: ShardedCluster, options:
       ]);
     });
     const { value, details } = ratioOf(results, 'rate', '/s');
-    const p99 = `p99 ${formatNumber(results.across.p99Ms)} vs ${formatNumber(results.within.p99Ms)} ms`;
+    const p99 = `p99 ${formatNumber(results.candidate.p99Ms)} vs ${formatNumber(results.baseline.p99Ms)} ms`;
     return `${CONTENDING_CLIENTS} clients, transfers between ${ACCOUNTS} accounts, three shards / one: ${formatNumber(value)}× (${details}; ${p99})`;
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
   }
+}
+
+/** Compares `transaction` with the equivalent `getEntry` and `transact`, on one key per caller and without conflicts. */
+export async function measureCallback(shardedCluster: ShardedCluster, options: CallOptions): Promise<GoalResult[]> {
+  const kv = shardedCluster.client.as('utf8', 'utf8');
+  const byHand = async (key: string): Promise<void> => {
+    const entry = await kv.getEntry(key);
+    const when = [{ key, revision: entry?.revision ?? 0 }];
+    const { ok } = await kv.transact([{ put: key, value: entry?.value ?? VALUE }], { when });
+    if (!ok) throw new BenchError(`unexpected conflict on ${key}`);
+  };
+  const withCallback = (key: string): Promise<void> =>
+    kv.transaction(async (tx) => {
+      tx.put(key, (await tx.get(key)) ?? VALUE);
+    });
+  const call: Call = (variant, _, caller) => (variant === 0 ? byHand : withCallback)(keyIn(caller, `update/${caller}`));
+  // The expected difference is small, so it takes more rounds to show.
+  const longer = { ...options, rounds: 2 * options.rounds };
+  const alone = await compare(shardedCluster, longer, 1, call);
+  const { baseline, candidate } = await compare(shardedCluster, longer, options.callers, call);
+  return [
+    { ...goal('callback', 'p50, callback / by hand', '×', 1.1, 1), ...ratioOf(alone, 'p50Ms', ' ms') },
+    {
+      ...goal('callback', `${options.callers} callers: transactions/s, by hand / callback`, '×', 1.1, 1),
+      ...ratioOf({ baseline: candidate, candidate: baseline }, 'rate', '/s'),
+    },
+  ];
 }
 
 /** Returns a conflict-free transaction of two puts. The load is spread evenly over the shards with either stride. */
@@ -117,17 +147,17 @@ function twoPuts({ client }: ShardedCluster): Call {
     ]);
 }
 
-type Comparison = Readonly<Record<'within' | 'across', CallMetrics>>;
+type Comparison = Readonly<Record<'baseline' | 'candidate', CallMetrics>>;
 
 function ratioOf(
-  { within, across }: Comparison,
+  { baseline, candidate }: Comparison,
   name: keyof CallMetrics,
   unit: string,
 ): Pick<GoalResult, 'value' | 'details'> {
   const formatPair = (metric: keyof CallMetrics): string =>
-    `${formatNumber(across[metric])} vs ${formatNumber(within[metric])}`;
+    `${formatNumber(candidate[metric])} vs ${formatNumber(baseline[metric])}`;
   return {
-    value: across[name] / within[name],
+    value: candidate[name] / baseline[name],
     details: `${formatPair(name)}${unit}; node CPU ${formatPair('cpuMicros')} µs per call`,
   };
 }
@@ -139,12 +169,12 @@ async function compare(
   call: Call,
 ): Promise<Comparison> {
   let callCount = 0;
-  const measure = async (stride: ShardStride, seconds: number): Promise<CallMetrics> => {
+  const measure = async (variant: 0 | 1, seconds: number): Promise<CallMetrics> => {
     const [started, cpuBefore] = [performance.now(), cpuMicrosOf(cluster.pids)];
     const latenciesMs: number[] = [];
     const runCaller = async (caller: number): Promise<void> => {
       for (let callStart = performance.now(); callStart < started + seconds * 1_000; callStart = performance.now()) {
-        await call(stride, callCount++, caller);
+        await call(variant, callCount++, caller);
         latenciesMs.push(performance.now() - callStart);
       }
     };
@@ -159,12 +189,12 @@ async function compare(
       p99Ms: latenciesMs[Math.floor(latenciesMs.length * 0.99)] ?? 0,
     };
   };
-  for (const stride of [0, 1] as const) await measure(stride, WARM_UP_SECONDS);
+  for (const variant of [0, 1] as const) await measure(variant, WARM_UP_SECONDS);
   const systems = [
-    { name: 'within', measure: () => measure(0, options.seconds) },
-    { name: 'across', measure: () => measure(1, options.seconds) },
+    { name: 'baseline', measure: () => measure(0, options.seconds) },
+    { name: 'candidate', measure: () => measure(1, options.seconds) },
   ];
-  const { within, across } = await measureInterleaved(systems, options.rounds);
-  if (within === undefined || across === undefined) throw new BenchError('no measurements were taken');
-  return { within: within.median, across: across.median };
+  const { baseline, candidate } = await measureInterleaved(systems, options.rounds);
+  if (baseline === undefined || candidate === undefined) throw new BenchError('no measurements were taken');
+  return { baseline: baseline.median, candidate: candidate.median };
 }

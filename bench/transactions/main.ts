@@ -1,4 +1,5 @@
-// npm run bench:transactions: compares calls whose keys span several shards with the same calls within one shard.
+// npm run bench:transactions: compares calls whose keys span several shards with the same calls within one shard,
+// and callback transactions with hand-written ones.
 import { type BenchContext, benchCommand, integerParser, runBench, runIfMain } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
@@ -6,6 +7,7 @@ import { withCluster } from '../shards/cluster.js';
 import { type GoalResult, renderGoalResults } from '../shards/goals.js';
 import {
   type CallOptions,
+  measureCallback,
   measureContention,
   measureGetMany,
   measureLatency,
@@ -15,7 +17,7 @@ import {
 } from './calls.js';
 import { measureSnapshotPause, type SnapshotScanOptions } from './snapshot-scan.js';
 
-const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'snapshot'] as const;
+const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'callback', 'contended', 'snapshot'] as const;
 
 async function bench(options: CallOptions & SnapshotScanOptions, context: BenchContext): Promise<undefined> {
   const selected = options.only ?? CASES;
@@ -30,6 +32,7 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
         getManyAgain: measureRepeatedGetMany,
       }))
         if (selected.includes(caseName)) rows.push(await measure(shardedCluster, options));
+      if (selected.includes('callback')) rows.push(...(await measureCallback(shardedCluster, options)));
       if (selected.includes('contended')) lines.push(await measureContention(shardedCluster, options));
     });
   }
@@ -44,7 +47,7 @@ async function bench(options: CallOptions & SnapshotScanOptions, context: BenchC
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const description = 'measure the overhead of calls whose keys span several shards';
+  const description = 'measure the overhead of callback transactions, and of calls whose keys span several shards';
   const command = benchCommand('transactions', description, CASES, { rounds: 3, seconds: 1 })
     .option(
       '--callers <number>',

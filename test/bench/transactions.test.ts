@@ -14,7 +14,7 @@ test('a short run reports a positive value for every goal', () =>
     const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[]; lines: string[] };
     assert.deepEqual(
       rows.map(({ caseName }) => caseName),
-      ['throughput', 'latency', 'getMany', 'getMany', 'snapshot'],
+      ['throughput', 'latency', 'getMany', 'getMany', 'callback', 'callback', 'snapshot'],
     );
     for (const { label, value } of rows) assert.ok(value > 0, `${label}: ${value}`);
     assert.match(lines.join(), /\b10\b.*\d×/);
