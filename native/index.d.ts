@@ -785,6 +785,8 @@ export interface EngineStats {
   storeStalled: boolean
   /** The number of RocksDB snapshots that scans have pinned. */
   storeReadSnapshots: number
+  /** The size of the idempotency table in bytes. */
+  storeIdempotencyBytes: number
 }
 
 /**

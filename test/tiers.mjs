@@ -36,6 +36,7 @@ const GROUPS = {
       'scenarios/shards/placement-controller',
       'scenarios/shards/cross-shard-snapshot-sharing',
       'scenarios/shards/snapshots-beside-transactions',
+      'scenarios/shards/idempotency',
       'scenarios/shards/lock-contention',
       'scenarios/shards/operation-results',
       'scenarios/shards/partial-availability',

@@ -268,7 +268,7 @@ test('ResultReader returns each result of a valid batch in order', () => {
 
 test('an inconsistent result batch is rejected before any result is read', () => {
   const invalid = [
-    { status: 7 },
+    { status: 9 },
     { count: 2, results: [{}] },
     { count: 1, results: [{ status: 9 }] },
     { count: 1, results: [{ valueLength: 3 }] },

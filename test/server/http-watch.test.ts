@@ -64,10 +64,8 @@ for (const backend of HTTP_BACKENDS) {
       withServedNode(backend, async ({ server: { port } }) => {
         using events = openWatch(port, 'key=k&initial');
         await events.next(1);
-        const post = (path: string, body = '') =>
-          httpJson<{ idempotencyKey: string }>(port, path, { method: 'POST', body });
-        // A write with this header is deduplicated through a client session.
-        const headers = { 'Idempotency-Key': (await post('/v1/sessions')).json.idempotencyKey };
+        const post = (path: string, body = '') => httpJson(port, path, { method: 'POST', body });
+        const headers = { 'Idempotency-Key': 'first' };
         for (const write of [
           () => http(port, '/v1/kv/k?ttlMs=1', { method: 'PUT', body: '1' }),
           () => http(port, '/v1/kv/k?ttlMs=1', { method: 'PUT', body: '1', headers }),

@@ -24,11 +24,7 @@ const ATTEMPT_TIMEOUT_MS = 250;
 
 export class HttpClient {
   readonly #options: HttpClientOptions;
-  /**
-   * Sessions that are not in use. A session is a series of idempotency keys, `<session name>-<sequence>`, and the
-   * server applies each key only once. A session carries one write at a time.
-   */
-  readonly #idleSessions: Session[] = [];
+  #writeCount = 0;
   #address: string;
 
   constructor(options: HttpClientOptions) {
@@ -42,17 +38,15 @@ export class HttpClient {
    */
   async call(input: Input): Promise<Output> {
     const deadline = this.#deadline();
-    // Reads need no session. A get of many keys is made by downloading a backup, so one attempt may take the whole
+    // Reads need no key. A get of many keys is made by downloading a backup, so one attempt may take the whole
     // timeout.
     if (input.op === 'get' || input.op === 'scan') {
       const attemptMs = isBackup(input) ? this.#options.timeoutMs : ATTEMPT_TIMEOUT_MS;
       return parseHttpResponse(input, await this.#sendWithRetries(requestFor(input), deadline, attemptMs));
     }
-    const session = this.#idleSessions.pop() ?? { name: await this.openSession(deadline), nextSequence: 1 };
-    const output = await this.write(input, `${session.name}-${session.nextSequence}`, deadline);
-    session.nextSequence++;
-    this.#idleSessions.push(session); // A failed write throws before this, so its session is never reused.
-    return output;
+    // The random part distinguishes the clients that have had the same id.
+    const { id, prng } = this.#options;
+    return this.write(input, `${id}-${++this.#writeCount}-${prng.next()}`, deadline);
   }
 
   /** Like `call`, for a write with the given Idempotency-Key. */
@@ -60,17 +54,6 @@ export class HttpClient {
     const request = requestFor(input);
     const headers = { ...request.headers, 'idempotency-key': idempotencyKey };
     return parseHttpResponse(input, await this.#sendWithRetries({ ...request, headers }, deadline));
-  }
-
-  /** Returns the name of a new session. */
-  async openSession(deadline = this.#deadline()): Promise<string> {
-    try {
-      const { status, body } = await this.#sendWithRetries(buildRequest('POST', '/v1/sessions', {}), deadline);
-      if (status !== 201) throw new Error(`status ${status}`);
-      return (JSON.parse(body.toString()) as { session: string }).session;
-    } catch (cause) {
-      throw new EraftError('ERAFT_UNAVAILABLE', 'cannot open a session', { cause });
-    }
   }
 
   async downloadBackup(): Promise<Buffer> {
@@ -133,11 +116,6 @@ function requestFor(input: Input): HttpRequest {
   const request = toHttpRequest(input);
   if (request === null) throw new Error(`cannot express this ${input.op} as an HTTP request`);
   return request;
-}
-
-interface Session {
-  readonly name: string;
-  nextSequence: number;
 }
 
 function isRetryable({ status }: HttpResponse): boolean {

@@ -190,6 +190,8 @@ interface Session {
 class SessionModel {
   readonly #max: number;
   readonly #sessions = new Map<number, Session>();
+  /** The users and idempotency keys of the executed transactions. None expires during a run. */
+  readonly #idempotencyIds = new Set<string>();
 
   constructor(max: number) {
     this.#max = max;
@@ -198,12 +200,22 @@ class SessionModel {
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
   acceptBatch(body: Uint8Array, revision: number, canAccessKeys: boolean): boolean {
     const { session, sequence } = decodeBatchSummary(body);
-    if (session === 0) return canAccessKeys; // the batch has no session
+    if (session === 0) return canAccessKeys && this.#acceptIdempotencyKey(body);
     const state = this.#sessions.get(session);
     if (state?.secret !== decodeSecret(body)) return false;
     state.lastUsed = revision;
     if (sequence !== state.sequence + 1 || !canAccessKeys) return false;
     state.sequence = sequence;
+    return true;
+  }
+
+  /** Returns false for the repeat of a transaction that has an idempotency key. */
+  #acceptIdempotencyKey(body: Uint8Array): boolean {
+    const [command] = decodeCommands(body);
+    if (command?.kind !== COMMAND.transact || command.value.length === 0) return true;
+    const id = command.value.subarray(0, 32).join();
+    if (this.#idempotencyIds.has(id)) return false;
+    this.#idempotencyIds.add(id);
     return true;
   }
 

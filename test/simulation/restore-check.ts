@@ -7,18 +7,21 @@
 // result depends only on the backup.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { EraftError } from '../../ts/base/errors.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../ts/client/local-transport.js';
+import { ANONYMOUS_USER } from '../../ts/kv/auth/access-control.js';
+import { ROOT } from '../../ts/kv/auth/user-table.js';
 import { computeBootstrapId } from '../../ts/kv/bootstrap-id.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
 import { encodeGroupConf, initialConf } from '../../ts/proto/group-conf.js';
-import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
+import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
+import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { restoreDataDir } from '../../ts/storage/offline-tools.js';
 import { withTempDir } from '../support/directories.js';
-import type { TakenBackup } from './backup-workload.js';
+import { COUNTER_KEY, type TakenBackup } from './backup-workload.js';
+import { pathOf } from './http-requests.js';
 import { Violation } from './invariant-checker.js';
 
 const STORAGE = { segmentBytes: 256 * KiB, tailBytes: 64 * KiB, cacheBytes: 1 * MiB, memtableBytes: 4 * MiB };
@@ -36,7 +39,7 @@ export function checkRestore(backup: TakenBackup): Promise<void> {
     await node.ready();
     await repeatLastWrites(node, backup);
     await using kv = new KeyValueClient({ transport: new LocalTransport(node.service), timeoutMs: TIMEOUT_MS });
-    const value = Number(await kv.as('utf8', 'utf8').get(backup.key));
+    const value = Number(await kv.as('utf8', 'utf8').get(COUNTER_KEY));
     if (value !== backup.value)
       throw new Violation(
         'RestoreExactlyOnce',
@@ -45,15 +48,10 @@ export function checkRestore(backup: TakenBackup): Promise<void> {
   });
 }
 
-async function repeatLastWrites(node: KvNode, { session, key, value }: TakenBackup): Promise<void> {
-  const writer = new IdempotentWriter(node.service);
-  const write = { operations: [{ increment: key, by: 1 }], when: [] };
-  for (let sequence = Math.max(1, value - REPEATED_WRITES_MAX + 1); sequence <= value; sequence++) {
-    const idempotencyKey = parseIdempotencyKey(`${session}-${sequence}`);
-    if (idempotencyKey === undefined) throw new Error('the Idempotency-Key is empty');
-    await writer.write(idempotencyKey, write, TIMEOUT_MS).catch((error: unknown) => {
-      // A restore may drop the session. The client then learns that the outcome is unknown.
-      if (!EraftError.is(error) || error.code !== 'ERAFT_SESSION_EXPIRED') throw error;
-    });
-  }
+async function repeatLastWrites(node: KvNode, { hasAccessControl, value }: TakenBackup): Promise<void> {
+  const writer = new IdempotentWriter(node.service, DEFAULT_SERVER_LIMITS);
+  const sender = { user: hasAccessControl ? ROOT : ANONYMOUS_USER.name, endpoint: `POST ${pathOf(COUNTER_KEY)}` };
+  const write = { operations: [{ increment: COUNTER_KEY, by: 1 }], when: [] };
+  for (let sequence = Math.max(1, value - REPEATED_WRITES_MAX + 1); sequence <= value; sequence++)
+    await writer.write({ ...sender, key: `backup-${sequence}` }, write, TIMEOUT_MS);
 }

@@ -238,7 +238,8 @@ export class Simulation implements SimulationContext {
         onResponse: (connection, frame) => this.checker.onResponse(connection, frame),
       },
       latencyMs,
-      limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes },
+      // Idempotency keys must outlast the jump from virtual to real time in restore-check.ts.
+      limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes, idempotencyRetentionMs: 2 ** 50 },
       random: new Prng(options.seed, 'servers').next,
     });
     const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];

@@ -14,6 +14,8 @@ export const BATCH_STATUS = {
   wrongSecret: 4,
   wrongShard: 5,
   blocked: 6,
+  idempotencyKeyReused: 7,
+  idempotencyTableFull: 8,
 } as const;
 
 /** The status of one command in an applied batch. */
@@ -60,7 +62,7 @@ export class ResultReader {
     const data = table.vector(5, 1);
     this.#dataOffset = data.start;
     this.hasResults = this.#results.count > 0;
-    if (this.status > BATCH_STATUS.blocked) throw malformed(`unknown batch status ${this.status}`);
+    if (this.status > BATCH_STATUS.idempotencyTableFull) throw malformed(`unknown batch status ${this.status}`);
     this.#validate(data.count);
   }
 

@@ -60,9 +60,13 @@ export function encodeSystemScan(first: string, end: string, limit: number, reve
   return encodeScan(first, end, limit, reverse, /* keysOnly */ false);
 }
 
-/** Encodes a frame that reads the `users` key. The page is empty if the key does not exist. */
-export function encodeUsersScan(keysOnly: boolean): Uint8Array {
-  return encodeScan('users', /* end */ '', /* limit */ 1, /* reverse */ false, keysOnly);
+/** The meta group's rows of user data: the user table, and the totals of the users' idempotency keys. */
+export const USER_ROWS = ['users', 'idempotency'] as const;
+export type UserRow = (typeof USER_ROWS)[number];
+
+/** Encodes a frame that reads one of `USER_ROWS`. The page is empty if the row has never been written. */
+export function encodeUsersScan(keysOnly: boolean, row: UserRow = 'users'): Uint8Array {
+  return encodeScan(row, /* end */ '', /* limit */ 1, /* reverse */ false, keysOnly);
 }
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */

@@ -59,6 +59,13 @@ export interface ServerLimits {
    * Default: 4 MiB.
    */
   readonly httpBodyBytesMax: number;
+  /** How long the result of an HTTP write with an `Idempotency-Key` is kept. Default: 3,600,000 ms (one hour). */
+  readonly idempotencyRetentionMs: number;
+  /**
+   * The size of the cluster's table of `Idempotency-Key` results, of which one user can fill half. New keys that do not
+   * fit get status 429. Default: 512 MiB.
+   */
+  readonly idempotencyBytesMax: number;
   /**
    * WebSocket clients are pinged, and disconnected after being silent for this long. uWebSockets.js requires a multiple
    * of 4, from 8 to 960. Default: 60 seconds.
@@ -97,6 +104,8 @@ export const DEFAULT_SERVER_LIMITS: ServerLimits = {
   httpDownloadsMax: 32,
   httpWatchesMax: 4_096,
   httpBodyBytesMax: 4 * MiB,
+  idempotencyRetentionMs: 3_600_000,
+  idempotencyBytesMax: 512 * MiB,
   idleSeconds: 60,
   httpIdleMs: 30_000,
   httpRequestMs: 60_000,

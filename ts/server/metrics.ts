@@ -228,6 +228,11 @@ function writeStorage(out: Exposition, metrics: MetricsSnapshot): void {
     storage?.storeCompactionPendingBytes,
   );
   out.gauge('eraft_store_stalled', '1 during a RocksDB write stall', storage && Number(storage.storeStalled));
+  out.gauge(
+    'eraft_idempotency_bytes',
+    'Size of the table of Idempotency-Key results, including expired ones that are not deleted yet',
+    storage?.storeIdempotencyBytes,
+  );
   out.gauge('eraft_store_read_snapshots', 'Open read snapshots of scans', storage?.storeReadSnapshots);
 }
 

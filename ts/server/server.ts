@@ -76,6 +76,7 @@ export interface ServerOptions {
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
 export class Server implements AsyncDisposable {
   readonly host: string;
+  readonly #limits: ServerLimits;
   readonly #requestMemory: RequestMemory;
   readonly #responseMemory: ResponseMemory;
   readonly #hub: ConnectionHub;
@@ -100,6 +101,7 @@ export class Server implements AsyncDisposable {
     this.#keepAliveClock = environment?.clock ?? systemClock({ keepAlive: true });
     this.#random = environment?.random;
     const defer = environment?.defer ?? queueMicrotask;
+    this.#limits = limits;
     this.#requestMemory = new RequestMemory(limits.bytesInFlightTotalMax);
     this.#responseMemory = new ResponseMemory(limits.unreadBytesTotalMax, this.#clock);
     this.#hub = new ConnectionHub(limits, this.#requestMemory, this.#responseMemory, this.#clock, defer, logger);
@@ -201,7 +203,7 @@ export class Server implements AsyncDisposable {
       );
     const trend = new TrendRecorder(service, this.#clock, this.#logger);
     this.#trendRecorder = trend;
-    const writer = new IdempotentWriter(service, this.#random, this.#clock);
+    const writer = new IdempotentWriter(service, this.#limits, this.#clock);
     const { closing } = this.#http;
     const handlers = createHandlers(
       service,

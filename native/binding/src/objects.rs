@@ -219,6 +219,8 @@ pub struct EngineStats {
     pub store_stalled: bool,
     /// The number of RocksDB snapshots that scans have pinned.
     pub store_read_snapshots: f64,
+    /// The size of the idempotency table in bytes.
+    pub store_idempotency_bytes: f64,
 }
 
 impl From<(WalStatus, StoreStatus)> for EngineStats {
@@ -238,6 +240,7 @@ impl From<(WalStatus, StoreStatus)> for EngineStats {
             store_compaction_pending_bytes: store.compaction_pending_bytes as f64,
             store_stalled: store.stalled,
             store_read_snapshots: store.read_snapshots as f64,
+            store_idempotency_bytes: store.idempotency_bytes as f64,
         }
     }
 }

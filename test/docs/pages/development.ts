@@ -204,7 +204,7 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.run(takeSnippet('kv?key='), /revision/);
     await machine1.run('eraft get a/../b', /hello/);
     await machine1.start(takeSnippet('v1/watch'), /^id: .*\ndata: .*"ready"/m);
-    await machine1.run(takeSnippet('v1/sessions'));
+    await machine1.run(takeSnippet('KEY='));
     // The page sends the same request twice with one idempotency key, so both responses must be equal.
     assert.equal(await machine1.run(takeSnippet('$KEY'), /"value":10/), await machine1.run(takeSnippet('$KEY')));
   },

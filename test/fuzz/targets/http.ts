@@ -12,7 +12,7 @@ import { parseEtagRevision, percentDecode, Query, splitOnce } from '../../../ts/
 import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
-import { DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
+import { EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M, KEY_Z, textOf } from './helpers.js';
 
 /**
  * One shard's part of a watch cursor, the token with which a client resumes a watch. It covers the keys [first, end),
@@ -87,11 +87,9 @@ export const HTTP: Target = {
     encode: (revision) => `"${revision}"`,
   }),
   'idempotency-key': decoder({
-    // The format is `[group.]sessionId-secret-sequence`. `DIRECTORY_ID` only supplies the secret's 16 hex digits.
-    samples: [`7-${DIRECTORY_ID}-1`, `"2.7-${DIRECTORY_ID}-30"`],
+    samples: ['8e03978e-40d5-43e8-bc93-6894a57f9324', '"order 7 \\"a\\""'],
     decode: (text) => parseIdempotencyKey(textOf(text)),
-    encode: ({ group, session, sequence }) =>
-      `${group}.${session.id}-${Buffer.from(session.secret).toString('hex')}-${sequence}`,
+    encode: (key) => JSON.stringify(key),
   }),
   authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => parseCredentials(textOf(text)) },
   origin: decoder({

@@ -5,21 +5,21 @@ import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
 import { KeyValueClient } from '../../../ts/client/key-value-client.js';
 import { LocalTransport } from '../../../ts/client/local-transport.js';
-import { IdempotentWriter, parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
+import { IdempotentWriter } from '../../../ts/server/http/idempotent-writer.js';
+import { DEFAULT_SERVER_LIMITS } from '../../../ts/server/limits.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 const TIMEOUT_MS = 5_000;
 
 /** Returns, by name, calls through node 1. Each takes the number of its earlier invocations. */
-async function callsThroughNodeOne(harness: ShardedHarness): Promise<Record<string, (i: number) => Promise<unknown>>> {
+function callsThroughNodeOne(harness: ShardedHarness): Record<string, (i: number) => Promise<unknown>> {
   const { time, random } = harness.sim;
   const { service } = harness.sim.kvNode(1);
   const clock = new ProcessClock(time);
   const transport = new LocalTransport(service);
   const kv = new KeyValueClient({ transport, clock, keepAliveClock: clock, random }).as('utf8', 'utf8');
-  const writer = new IdempotentWriter(service, random, clock);
-  const session = await harness.runUntilDone(writer.register(Buffer.from('y'), TIMEOUT_MS));
+  const writer = new IdempotentWriter(service, DEFAULT_SERVER_LIMITS, clock);
   const changes = kv.watch({ prefix: 'w' })[Symbol.asyncIterator]();
   return {
     watch: async (i) => {
@@ -35,8 +35,7 @@ async function callsThroughNodeOne(harness: ShardedHarness): Promise<Record<stri
     transact: () => kv.transact(['a', 'z'].map((key) => ({ put: key, value: '' }))),
     lock: async () => (await kv.lock('lock')).release(),
     idempotentWrite: async (i) => {
-      const key = parseIdempotencyKey(`${session}-${i + 1}`);
-      assert.ok(key !== undefined);
+      const key = { user: 'app', key: `${i}`, endpoint: 'POST /v1/kv/y' };
       const result = await writer.write(key, { operations: [{ increment: 'y', by: 1 }], when: [] }, TIMEOUT_MS);
       assert.equal(result.ok && result.value, i + 1);
     },
@@ -64,7 +63,7 @@ for (const [name, stop] of Object.entries(STOPS)) {
     await harness.runUntilDone(harness.cluster.move(shard, [2, 3, 4]));
     const failures: string[] = [];
     let isOver = false;
-    const loops = Object.entries(await callsThroughNodeOne(harness)).map(async ([callName, call]) => {
+    const loops = Object.entries(callsThroughNodeOne(harness)).map(async ([callName, call]) => {
       for (let i = 0; !isOver; i++) await call(i).then(() => harness.sleep(callName === 'idempotentWrite' ? 2 : 50));
     });
     for (const loop of loops) loop.catch((error) => failures.push(`${error.code}: ${error.message}`));

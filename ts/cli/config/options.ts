@@ -451,6 +451,16 @@ export const OPTIONS: readonly ServeOption[] = [
     'Maximum concurrent scans and snapshot downloads over HTTP. Further requests receive HTTP 429.',
   ),
   serverOption('httpBodyBytesMax', byteSize, 'Maximum body size of an HTTP transaction.'),
+  serverOption(
+    'idempotencyRetentionMs',
+    milliseconds,
+    'How long the result of an HTTP write with an `Idempotency-Key` is kept.',
+  ),
+  serverOption(
+    'idempotencyBytesMax',
+    byteSize,
+    'Size of the table of `Idempotency-Key` results. One user can fill half. Further keys receive HTTP 429.',
+  ),
   serverOption('httpWatchesMax', positiveInteger, 'Maximum watches over HTTP. Further requests receive HTTP 429.'),
   serverOption(
     'idleSeconds',

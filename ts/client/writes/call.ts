@@ -275,7 +275,7 @@ export const SWAP_DECODER = {
   },
 } satisfies ResultDecoder;
 
-function decodeOperationResults(kinds: readonly number[], result: ResultReader): OperationResult[] {
+export function decodeOperationResults(kinds: readonly number[], result: ResultReader): OperationResult[] {
   let index = 0;
   return kinds.map((kind) => {
     const number = kind === COMMAND.put ? undefined : result.operationResult(index++);

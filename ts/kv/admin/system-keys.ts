@@ -1,16 +1,10 @@
 import { EraftError } from '../../base/errors.js';
-import { FIRST_SHARD } from '../../placement/shard-map-cache.js';
 import type { SystemKeys } from '../../placement/system-keys.js';
-import { FRAME, META_GROUP } from '../../proto/frame.js';
+import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import {
-  encodeSystemScan,
-  encodeSystemWrite,
-  GROUP_COUNTER_KEY,
-  type SystemCommand,
-} from '../../proto/system-frames.js';
-import { type ClientFrameHandler, copyBody, type InternalClient, requestAsClient } from '../internal-client.js';
+import { encodeSystemScan, encodeSystemWrite, type SystemCommand } from '../../proto/system-frames.js';
+import { copyBody, type InternalClient } from '../internal-client.js';
 
 const PAGE_KEYS_MAX = 1_000;
 
@@ -68,27 +62,5 @@ export class SystemKeyClient implements SystemKeys {
     if (results.status !== BATCH_STATUS.applied)
       throw new EraftError('ERAFT_WRONG_SHARD', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
-  }
-}
-
-/**
- * Returns true if this cluster has certainly never assigned the id `group`. The shard map cannot prove that, because
- * it may lack the latest split. The meta group's counter of group ids can, because it is incremented before a split.
- */
-export async function isUnassignedGroup(
-  service: ClientFrameHandler,
-  group: number,
-  timeoutMs: number,
-): Promise<boolean> {
-  try {
-    const frame = encodeSystemScan(GROUP_COUNTER_KEY, `${GROUP_COUNTER_KEY}\0`, /* limit */ 1);
-    const request = { frame, kind: FRAME.scan, group: META_GROUP, timeoutMs };
-    const { entries } = await requestAsClient(service, request, FRAME.scanPage, decodeScanPage);
-    const assignedCount = entries.next() ? Number(Buffer.from(entries.copyValue()).toString()) : 0;
-    return group > FIRST_SHARD + assignedCount;
-  } catch (error) {
-    if (!EraftError.is(error)) throw error;
-    // The meta group rejects reads of system keys until the first split. Until then, it is the only group.
-    return error.code === 'ERAFT_WRONG_SHARD';
   }
 }

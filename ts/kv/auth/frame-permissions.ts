@@ -15,7 +15,10 @@ import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission 
 
 const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
   new Set(names.map((name) => COMMAND[name]));
-/** `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. */
+/**
+ * `register` opens a session. `transact` only groups the commands that follow it, which are checked individually. With
+ * a value, it requires an administrator, because the value can name the idempotency key of any user.
+ */
 const KEYLESS_COMMANDS = commandKindSet('register', 'transact');
 /**
  * The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. All of them
@@ -47,7 +50,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
       return [];
     case FRAME.write:
       return decodeCommands(body)
-        .filter((command) => !KEYLESS_COMMANDS.has(command.kind))
+        .filter((command) => !KEYLESS_COMMANDS.has(command.kind) || command.value.length > 0)
         .map(commandPermission);
     case FRAME.read: {
       const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));

@@ -7,7 +7,7 @@ import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
+import { encodeUsersScan, encodeUsersWrite, USER_ROWS, type UserRow } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { StateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
@@ -57,6 +57,16 @@ export class UserStore {
     return revisionOf(await this.#deps.client.request(encodeUsersScan(/* keysOnly */ true), FRAME.scanPage, copyBody));
   }
 
+  /** Returns whether there is a user table or an idempotency key. Linearizable if the meta group has a leader. */
+  async hasUserRows(): Promise<boolean> {
+    const { client, cluster } = this.#deps;
+    for (const row of USER_ROWS) if (revisionOf(await this.#scanLocal(/* keysOnly */ true, row)) > 0) return true;
+    if (cluster.metaReplica.leader === 0) return false;
+    const readLatest = (row: UserRow) =>
+      client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, revisionOf);
+    return (await Promise.all(USER_ROWS.map(readLatest))).some((revision) => revision > 0);
+  }
+
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
@@ -69,7 +79,7 @@ export class UserStore {
    * Reads the table from the local state machine, without its value if `keysOnly` is set. Bypasses the client read
    * queues, so that a user cannot delay its own revocation by filling them.
    */
-  #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
+  #scanLocal(keysOnly: boolean, row?: UserRow): Promise<Uint8Array> {
     const { cluster, stateMachine, tags, turns } = this.#deps;
     if (cluster.metaReplica.isDiverged) return Promise.reject(cluster.metaReplica.divergedError());
     return new Promise((resolve, reject) => {
@@ -79,7 +89,7 @@ export class UserStore {
         if (status === 0) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
-      const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
+      const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
       try {
         stateMachine.scan(cluster.metaGroupId, tag, body, 0, body.length);
         // Have the event loop collect the response.

@@ -41,7 +41,7 @@ interface BackupSourceDeps {
 /**
  * Produces the bytes of a backup: the concatenated Raft snapshots of all shards. Until the store is first split, the
  * meta group (group 1) holds all keys, and its snapshot is the whole backup. After that it holds only metadata, and its
- * snapshot is included, at the start, only if there are users.
+ * snapshot is included, at the start, only if there are users or idempotency keys.
  *
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
@@ -49,7 +49,7 @@ interface BackupSourceDeps {
  *          (cross-shard-snapshot/coordinator-state.ts). For an unsplit store, a linearizable scan returns the revision that
  *          the leader has applied. The snapshot starts once the local replica has applied that revision, and is
  *          accepted as the whole backup only if its header shows that it has all keys.
- * Limit:   while the meta group has no leader, the users come from this node's replica.
+ * Limit:   while the meta group has no leader, the users and idempotency keys come from this node's replica.
  * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
  */
 export class BackupSource {
@@ -147,17 +147,14 @@ export class BackupSource {
   }
 
   /**
-   * Streams the meta group of a split store, if the table of user accounts has ever been written.
+   * Streams the meta group of a split store, if it has user accounts or idempotency keys.
    *
    * @param streamPinned - Streams the group from the backup's cross-shard snapshot. Undefined if the group had no
    *   leader, in which case this node's replica is used.
    */
   async *#streamUsers(streamPinned: (() => ByteStream) | undefined): ByteStream {
-    const { cluster, stateMachine } = this.#deps;
-    const hasUsers =
-      (await this.#deps.userStore.localRevision()) > 0 ||
-      (cluster.metaReplica.leader !== 0 && (await this.#deps.userStore.latestRevision()) > 0);
-    if (!hasUsers) return;
+    const { stateMachine, userStore } = this.#deps;
+    if (!(await userStore.hasUserRows())) return;
     if (streamPinned !== undefined) yield* streamPinned();
     else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#raftSnapshots.streamSnapshot(META_GROUP);
     else throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the first split yet');

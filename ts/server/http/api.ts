@@ -20,15 +20,15 @@ import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
 import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
-import { type Exchange, type Handler, requestTimeoutMs } from './exchange.js';
+import type { Handler } from './exchange.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
 import { changeNodes, listNodes } from './nodes.js';
 import { checkOrigin } from './origin.js';
-import { badRequest, Query } from './parse.js';
+import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
 import { health, metricsResponse, ready, status, trend } from './probes.js';
-import { errorResponse, HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
+import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
 import { scan } from './scan.js';
 import { changeShards, listShards } from './shards.js';
 import { createSnapshot, streamSnapshot } from './snapshot.js';
@@ -69,6 +69,15 @@ interface Route {
 const LEADERLESS = 'the shard of this key has no leader, and too many requests are already waiting; retry later';
 const NO_BODY = new Uint8Array(0);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
+/** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
+const REPEATABLE_HANDLERS: ReadonlySet<string> = new Set([
+  'putKey',
+  'deleteKey',
+  'postKey',
+  'transact',
+  'getMany',
+  'watch',
+]);
 
 export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
@@ -213,6 +222,7 @@ export class HttpApi {
         request.path.length + request.query.length + body.length,
       );
       if (rejection !== undefined) throw rejection;
+      rejectUnsupportedIdempotencyKey(request, handlerName);
       const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
@@ -280,7 +290,6 @@ function buildRoutes({
   return new Map([
     [KEY_QUERY_PATH, route(key, requests, LIMITS.valueBytesMax)],
     ['/v1/transact', route({ POST: 'transact' }, requests, httpBodyBytesMax)],
-    ['/v1/sessions', route({ POST: 'openSession' }, requests)],
     // `{ ...requests }` is a separate limit of the same size, so that an administrator can still remove a user whose
     // requests fill all slots of `requests`.
     ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, { ...requests }, USERS_REQUEST_BYTES_MAX)],
@@ -311,9 +320,11 @@ export function createHandlers(
   readMetrics: () => string,
 ) {
   const plainWriter = keyValueWriter(kv);
-  const selectWriter: WriterSelector = (request) => {
+  const selectWriter: WriterSelector = ({ request, caller }) => {
     const key = parseIdempotencyKey(request.header('idempotency-key'));
-    return key === undefined ? plainWriter : (write, { timeoutMs }) => idempotentWriter.write(key, write, timeoutMs);
+    if (key === undefined) return plainWriter;
+    const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
+    return (write, { timeoutMs }) => idempotentWriter.write(idempotent, write, timeoutMs);
   };
   return {
     getKey: (exchange) => getKey(exchange, kv),
@@ -321,7 +332,6 @@ export function createHandlers(
     deleteKey: (exchange) => deleteKey(exchange, selectWriter),
     postKey: (exchange) => postKey(exchange, kv, selectWriter),
     transact: (exchange) => transact(exchange, selectWriter),
-    openSession: (exchange) => openSession(exchange, idempotentWriter),
     scan: (exchange) => scan(exchange, kv),
     watch: (exchange) => watch(exchange, kv, service, clock, closing),
     whoami,
@@ -374,6 +384,12 @@ async function withConcurrencyLimit(
   }
 }
 
+/** A write must not ignore the header, because its sender relies on a retry being safe. A read may. */
+function rejectUnsupportedIdempotencyKey(request: BackendRequest, handlerName: keyof Handlers): void {
+  if (isGet(request.method) || REPEATABLE_HANDLERS.has(handlerName) || request.header('idempotency-key') === '') return;
+  throw badRequest(`${request.method} ${request.path} does not support Idempotency-Key; remove that header`);
+}
+
 function isGet(method: string): boolean {
   return method === 'GET' || method === 'HEAD';
 }
@@ -382,17 +398,4 @@ function methodNotAllowed(method: string, { handlers }: Route): HttpProblem {
   const allow = [...handlers.keys()].join(', ');
   const message = `${method} is not allowed here; allowed: ${allow}`;
   return new HttpProblem(405, 'METHOD_NOT_ALLOWED', 'not-applied', message, /* extraFields */ {}, { Allow: allow });
-}
-
-/** POST /v1/sessions: opens a session, within which retried writes are applied only once (see idempotent-writer.ts). */
-async function openSession(exchange: Exchange, idempotentWriter: IdempotentWriter): Promise<HttpResponse> {
-  const { request } = exchange;
-  if (request.header('idempotency-key') !== '')
-    throw badRequest('a request that opens a session must not have an Idempotency-Key');
-  const query = new Query(request.query, ['key', 'timeout']);
-  exchange.rejectIfBusyAndLeaderless(query.bytes('key') ?? '');
-  // The optional `key` selects the shard that stores the session.
-  const session = await idempotentWriter.register(query.bytes('key'), requestTimeoutMs(query));
-  // A session's writes are numbered from 1, so this is the Idempotency-Key of the first one.
-  return jsonResponse(201, { session, idempotencyKey: `${session}-1` });
 }

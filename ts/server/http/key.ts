@@ -131,7 +131,7 @@ async function write(
   httpWrite: HttpWrite,
 ): Promise<HttpResponse> {
   // If the request has an Idempotency-Key header, this writer applies a retried write only once.
-  const writer = selectWriter(exchange.request);
+  const writer = selectWriter(exchange);
   const writeResult = await writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
   // An append copies the whole value.

@@ -36,7 +36,6 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
       return [...when.map(({ key }) => keyPermission('read', key)), ...writes];
     }
     case '/v1/whoami':
-    case '/v1/sessions':
       // These need no permission.
       return [];
     case '/v1/cluster/nodes':

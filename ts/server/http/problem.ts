@@ -11,10 +11,7 @@ import type { ResponseHeaders } from '../backends/backend.js';
 export type HttpErrorCode =
   | 'KEY_NOT_FOUND'
   | 'CONDITION_FAILED'
-  // A retried write was already executed, but its result is no longer stored.
-  | 'RESULT_FORGOTTEN'
-  // The request's Idempotency-Key header names a session (a numbered series of writes) that belongs to another client.
-  | 'SESSION_FOREIGN'
+  | 'IDEMPOTENCY_KEY_REUSED'
   | 'PATH_NOT_FOUND'
   | 'METHOD_NOT_ALLOWED'
   | 'REQUEST_TOO_SLOW'

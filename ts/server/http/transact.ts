@@ -15,7 +15,7 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
       'If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"',
     );
   // If the request has an Idempotency-Key header, this writer applies a retried transaction only once.
-  const writer = selectWriter(exchange.request);
+  const writer = selectWriter(exchange);
   const write = parseTransaction(exchange.body);
   // When the server is busy, rejects a request that would have to wait for an election. Only the first operation's
   // shard is checked, even if the transaction spans several shards.

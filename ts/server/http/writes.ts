@@ -2,7 +2,7 @@
 // idempotent-writer.ts handles requests that have one.
 import { toJsonBytes } from '../../base/bytes.js';
 import type { CallOptions, KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
-import type { BackendRequest } from '../backends/backend.js';
+import type { Exchange } from './exchange.js';
 import { HttpProblem } from './problem.js';
 
 /** A single operation or a transaction. */
@@ -47,7 +47,7 @@ export type Writer = (write: HttpWrite, options: CallOptions & { timeoutMs: numb
  *
  * @throws ERAFT_BAD_REQUEST if the header is malformed.
  */
-export type WriterSelector = (request: BackendRequest) => Writer;
+export type WriterSelector = (exchange: Exchange) => Writer;
 
 /** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {

@@ -43,6 +43,8 @@ pub struct BatchView<'a> {
     /// True if the batch is part of a cross-shard transaction, so that its keys may belong to other
     /// shards.
     pub cross_shard: bool,
+    /// True if the batch is one transaction with an idempotency key.
+    pub is_idempotent: bool,
     /// One fixed-size header per command or sub-command.
     headers: &'a [[u8; COMMAND_HEADER_BYTES]],
     data: &'a [u8],
@@ -57,10 +59,39 @@ impl<'a> BatchView<'a> {
         }
     }
 
+    /// Returns `None` unless `is_idempotent` is set.
+    #[inline]
+    pub fn idempotency(&self) -> Option<Idempotency<'a>> {
+        let transact = self.is_idempotent.then(|| self.commands().next())??;
+        let (id, rest) = transact.value.split_at(2 * Idempotency::HASH_BYTES);
+        Some(Idempotency {
+            id,
+            request_hash: &rest[..Idempotency::HASH_BYTES],
+            table_bytes_max: u64_at(rest, Idempotency::HASH_BYTES),
+            retention_ms: transact.number as u64,
+        })
+    }
+
     /// Returns the number of headers, including those of sub-commands.
     pub fn header_count(&self) -> usize {
         self.headers.len()
     }
+}
+
+/// The arguments of a transaction that has an idempotency key (see `store/apply/idempotency.rs`).
+/// The limits are in the command, so that replicas with different settings cannot diverge.
+#[derive(Clone, Copy, Debug)]
+pub struct Idempotency<'a> {
+    /// The hash of the user, followed by the hash of the idempotency key.
+    pub id: &'a [u8],
+    pub request_hash: &'a [u8],
+    pub table_bytes_max: u64,
+    pub retention_ms: u64,
+}
+
+impl Idempotency<'_> {
+    pub const HASH_BYTES: usize = 16;
+    const VALUE_BYTES: usize = 3 * Self::HASH_BYTES + size_of::<u64>();
 }
 
 /// A command or sub-command of a validated batch, with its key and value.
@@ -142,10 +173,11 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         sequence: table.sequence(),
         acknowledged: table.acknowledged(),
         secret: table.secret(),
-        // `check_commands` computes these three fields.
+        // `check_commands` computes these four fields.
         count: 0,
         has_implied_results: true,
         register: false,
+        is_idempotent: false,
         system: table.system(),
         cross_shard: headers
             .first()
@@ -197,7 +229,7 @@ fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), 
     }
 }
 
-/// Validates all commands, and sets the batch's `count`, `has_implied_results` and `register`.
+/// Validates all commands, and sets the fields of the batch that depend on them.
 fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("the batch has no commands");
@@ -224,6 +256,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
             matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
                 && header.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
         batch.register |= header.kind == kind::REGISTER;
+        batch.is_idempotent |= header.kind == kind::TRANSACT && header.value_length != 0;
         check_command(&header, &mut sub_commands)?;
     }
     if sub_commands.remaining > 0 {
@@ -241,6 +274,9 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     }
     if batch.register && (batch.headers.len() != 1 || batch.session != 0) {
         return malformed("a register command must be alone in a batch without a session");
+    }
+    if batch.is_idempotent && (batch.count != 1 || batch.session != 0) {
+        return malformed("an idempotent transaction must be alone in a batch without a session");
     }
     if (batch.secret != 0) != (batch.register || batch.session != 0) {
         return malformed(
@@ -467,6 +503,9 @@ fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<
         is_redis: header.kind == kind::REDIS,
     };
     match header.kind {
+        kind::TRANSACT if header.value_length == Idempotency::VALUE_BYTES => {
+            require_unset(header.key_length == 0).and(require_ttl(header, /* min_ms */ 1))
+        }
         // `REGISTER` opens a client session.
         kind::TRANSACT | kind::REGISTER => require_no_arguments(header),
         // `number` is a Unix time in ms.

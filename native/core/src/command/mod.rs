@@ -16,8 +16,8 @@ mod requests;
 mod split;
 
 pub use batch::{
-    BatchView, COMMAND_HEADER_BYTES, Command, Commands, LOCK_REQUEST_ID_BYTES, NUMBER_MAX,
-    PayloadError, batches, flag, kind, parse_batch, push_batch,
+    BatchView, COMMAND_HEADER_BYTES, Command, Commands, Idempotency, LOCK_REQUEST_ID_BYTES,
+    NUMBER_MAX, PayloadError, batches, flag, kind, parse_batch, push_batch,
 };
 pub(crate) use eraft_redis::parse_number;
 pub use error::BatchError;

@@ -39,11 +39,14 @@ extern crate alloc;
 ///         redis, users: see below. Otherwise 0.
 /// ```
 ///
-/// Unused lengths must be 0. Transact and register have no key. Delete, transact, register, touch, expire,
+/// Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
 /// retainChanges, revisionIs, exists and absent have no value.
 ///
 /// ```text
 /// increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
+/// transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
+///                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
+///                in a batch without a session.
 /// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
 ///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
 /// expire:        deletes the key if it has expired. Without a key, it only advances log time.
@@ -1300,7 +1303,8 @@ pub enum ResultBatchOffset {}
 ///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
 ///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
 ///           The blocked commands have command status 4.
-/// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 6, and for
+///         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
+/// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 8, and for
 ///                 acknowledged duplicates.
 /// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
 ///                1 and 4.

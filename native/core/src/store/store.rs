@@ -268,7 +268,8 @@ impl Store {
     pub fn status(&self) -> StoreStatus {
         let sessions = self.apply_states.session_count();
         let snapshot_count = self.scanner.open_snapshot_count();
-        status(&self.database, snapshot_count, sessions)
+        let idempotency_bytes = self.apply_states.idempotency_bytes();
+        status(&self.database, snapshot_count, sessions, idempotency_bytes)
     }
 
     // Writes and flushes.

@@ -20,7 +20,8 @@ import { CommandResult } from './command-result.js';
  *         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
  *         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
  *           The blocked commands have command status 4.
- * first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 6, and for
+ *         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
+ * first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 8, and for
  *                 acknowledged duplicates.
  * last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
  *                1 and 4.

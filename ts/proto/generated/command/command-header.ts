@@ -32,11 +32,14 @@ import * as flatbuffers from 'flatbuffers';
  *         redis, users: see below. Otherwise 0.
  * ```
  *
- * Unused lengths must be 0. Transact and register have no key. Delete, transact, register, touch, expire,
+ * Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
  * retainChanges, revisionIs, exists and absent have no value.
  *
  * ```text
  * increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
+ * transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
+ *                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
+ *                in a batch without a session.
  * journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
  *                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
  * expire:        deletes the key if it has expired. Without a key, it only advances log time.

@@ -4,12 +4,13 @@
 //! mutex, so groups do not block each other.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 
 use super::empty_ranges::EmptyRanges;
+use super::idempotency::IdempotencyTotals;
 use super::overlay;
 use super::overlay::Overlay;
 use super::results::ResultBuilder;
@@ -40,8 +41,9 @@ pub(in crate::store) struct ApplyState {
     /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
     /// stores its due time in its `revision` field.
     pub timers: Overlay,
-    /// Writes to the row that holds the cluster's user accounts.
-    pub users: Overlay,
+    /// Writes to the rows of the cluster's user accounts and of the idempotency table.
+    pub group_rows: Overlay,
+    pub idempotency: IdempotencyTotals,
     /// All locks of cross-shard transactions in this group, not only those that this apply batch
     /// changed.
     pub txn_locks: Arc<TxnLocks>,
@@ -65,7 +67,8 @@ pub(in crate::store) struct ApplyState {
 pub(in crate::store) struct Savepoint {
     data: overlay::Savepoint,
     timers: overlay::Savepoint,
-    users: overlay::Savepoint,
+    group_rows: overlay::Savepoint,
+    idempotency: IdempotencyTotals,
     txn_locks: Arc<TxnLocks>,
     change_log: ChangeLogHead,
     applied: AppliedPosition,
@@ -98,13 +101,18 @@ impl ApplyState {
     ) -> Result<(ApplyState, ExpiryIndex), StoreError> {
         let key_prefix_id = descriptor.group_keyspace.id();
         let sessions = Sessions::load(database, key_prefix_id)?;
+        let idempotency = IdempotencyTotals::load(database, key_prefix_id)?;
         let change_log = ChangeLog::load(database, key_prefix_id)?;
         // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
         let [.., (timers_start, timers_end)] = descriptor.row_ranges();
         let has_timers = database.has_rows(&timers_start, &timers_end)?;
         let state = ApplyState::new(descriptor, applied, change_log);
         Ok((
-            ApplyState { sessions, ..state },
+            ApplyState {
+                sessions,
+                idempotency,
+                ..state
+            },
             ExpiryIndex::new(has_timers),
         ))
     }
@@ -113,7 +121,7 @@ impl ApplyState {
     pub fn memory_bytes(&self) -> usize {
         self.overlay.memory_bytes()
             + self.timers.memory_bytes()
-            + self.users.memory_bytes()
+            + self.group_rows.memory_bytes()
             + self.change_log.pending_bytes()
             + self.session_result_bytes
     }
@@ -143,7 +151,8 @@ impl ApplyState {
         Savepoint {
             data: self.overlay.savepoint(),
             timers: self.timers.savepoint(),
-            users: self.users.savepoint(),
+            group_rows: self.group_rows.savepoint(),
+            idempotency: self.idempotency,
             txn_locks: self.txn_locks.clone(),
             change_log: self.change_log.head(),
             applied: self.applied,
@@ -157,7 +166,8 @@ impl ApplyState {
         self.empty_ranges.undo();
         self.overlay.undo(savepoint.data);
         self.timers.undo(savepoint.timers);
-        self.users.undo(savepoint.users);
+        self.group_rows.undo(savepoint.group_rows);
+        self.idempotency = savepoint.idempotency;
         self.txn_locks = savepoint.txn_locks;
         self.change_log.undo(savepoint.change_log);
         self.applied = savepoint.applied;
@@ -193,7 +203,10 @@ impl ApplyState {
         put_group_state(batch, group, &self.descriptor, self.applied);
         let keyspace = old_descriptor.group_keyspace.id();
         self.sessions.close(keyspace, batch);
-        batch.add_overlay(&group_prefix(keyspace), &std::mem::take(&mut self.users));
+        batch.add_overlay(
+            &group_prefix(keyspace),
+            &std::mem::take(&mut self.group_rows),
+        );
         self.change_log.add_to_write_batch(keyspace, batch);
         // A range stops being empty where this apply batch has put a key, so cut it off there.
         self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
@@ -208,6 +221,7 @@ impl ApplyState {
             split_off,
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
+            idempotency_bytes: self.idempotency.bytes,
         }
     }
 }
@@ -228,6 +242,7 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
     /// added to the group's in-memory `ExpiryIndex`.
     pub timers: Overlay,
+    idempotency_bytes: u64,
 }
 
 impl ClosedBatch {
@@ -277,12 +292,15 @@ pub(in crate::store) struct SharedGroupState {
     pub expiry_search_lock: Mutex<()>,
     /// The size of the group's open apply batch, as last passed to `set_open_bytes`.
     open_bytes: AtomicUsize,
+    /// The size of the group's idempotency table in RocksDB, for metrics.
+    idempotency_bytes: AtomicU64,
 }
 
 impl SharedGroupState {
     fn new(state: ApplyState, expiry_index: ExpiryIndex) -> Arc<Self> {
         Arc::new(Self {
             open_bytes: AtomicUsize::new(0),
+            idempotency_bytes: AtomicU64::new(state.idempotency.bytes),
             state: Mutex::new(state),
             expiry_index: Mutex::new(expiry_index),
             expiry_search_lock: Mutex::default(),
@@ -370,6 +388,12 @@ impl ApplyStates {
             .sum()
     }
 
+    pub(in crate::store) fn idempotency_bytes(&self) -> u64 {
+        let groups = self.groups.lock();
+        let sizes = groups.values().map(|shared| &shared.idempotency_bytes);
+        sizes.map(|bytes| bytes.load(Ordering::Relaxed)).sum()
+    }
+
     /// Returns true if the last executed record splits the shard. It must be written before
     /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
@@ -380,6 +404,9 @@ impl ApplyStates {
     /// Called once `closed` is in RocksDB. Indexes its timers, and creates its split child's state.
     pub(in crate::store) fn on_batch_written(&self, closed: &mut ClosedBatch) {
         let has_timers = self.find(closed.group).is_some_and(|shared| {
+            shared
+                .idempotency_bytes
+                .store(closed.idempotency_bytes, Ordering::Relaxed);
             let mut index = shared.expiry_index.lock();
             let has_timers = index.on_apply_batch_written(&closed.timers) != NEVER;
             // After a split, the parent's expiry index must drop the timers past its new end.

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use super::delete_range::RangeScanner;
+use super::idempotency::{IdempotencyTable, IdempotencyTotals};
 use super::locks::execute_lock;
 use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
@@ -16,6 +17,7 @@ use super::redis::RedisExecutor;
 use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
 use super::staged_data::StagedData;
 use super::users::replace_users;
+use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::command::{BatchView, Command, Commands, flag, kind};
 use crate::store::StoreError;
 use crate::store::expiry::ttl::{expire, touch};
@@ -30,7 +32,8 @@ pub(super) struct CommandDispatcher<'a> {
     pub ranges: RangeScanner<'a>,
     pub changes: ChangeCapture<'a>,
     pub txn_locks: &'a mut Arc<TxnLocks>,
-    pub users: &'a mut Overlay,
+    pub group_rows: &'a mut Overlay,
+    pub idempotency: &'a mut IdempotencyTotals,
     pub results: &'a mut ResultBuilder,
     pub group: u32,
     pub group_keyspace: u32,
@@ -38,7 +41,16 @@ pub(super) struct CommandDispatcher<'a> {
     pub unix_time: u64,
 }
 
-impl CommandDispatcher<'_> {
+impl<'a> CommandDispatcher<'a> {
+    pub fn into_idempotency_table(self) -> IdempotencyTable<'a> {
+        IdempotencyTable {
+            data: self.data,
+            rows: self.group_rows,
+            totals: self.idempotency,
+            group_keyspace: self.group_keyspace,
+        }
+    }
+
     /// Executes the commands of a client batch. If `wants_results` is set, their results are
     /// collected in `self.results`.
     pub fn execute(
@@ -52,11 +64,14 @@ impl CommandDispatcher<'_> {
         let results_max = batch.header_count(); // one header per command and sub-command
         self.results.begin_batch(
             wants_results && !batch.has_implied_results,
-            // A session stores the results, to answer a retry of the batch.
+            // A session or the idempotency table stores the results, to answer a retry.
             /* has_session */
-            batch.session != 0,
+            batch.session != 0 || batch.is_idempotent,
             results_max,
         );
+        if batch.is_idempotent {
+            self.results.limit_values(SESSION_RESULT_BYTES_MAX);
+        }
         let mut commands = batch.commands();
         let mut revision = first_revision;
         while let Some(command) = commands.next() {
@@ -168,7 +183,13 @@ impl CommandDispatcher<'_> {
             kind::INCREMENT => return increment(data, command, revision),
             // Replaces the cluster's user accounts.
             kind::USERS => {
-                return replace_users(data, self.users, self.group_keyspace, command, revision);
+                return replace_users(
+                    data,
+                    self.group_rows,
+                    self.group_keyspace,
+                    command,
+                    revision,
+                );
             }
             // Stores the value under the next of a series of numbered keys.
             kind::JOURNAL => return journal(data, command, revision),

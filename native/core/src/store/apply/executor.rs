@@ -12,10 +12,13 @@ use super::apply_state::ApplyState;
 use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
-use super::results::ResultBuilder;
-use super::sessions::{Admission, AppliedBatch, ResultLocation, decode_stored_results};
+use super::idempotency::Lookup;
+use super::results::{Outcome, RETRY_LATER, ResultBuilder};
+use super::sessions::{
+    Admission, AppliedBatch, ResultLocation, decode_stored_results, encode_stored_results,
+};
 use super::staged_data::{StagedData, StoredRows};
-use crate::command::{BatchView, batches, parse_batch};
+use crate::command::{BatchView, Idempotency, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
 use crate::store::db::keys::{group_prefix, session_result_key};
@@ -57,6 +60,9 @@ const STATUS_WRONG_SHARD: u8 = 5;
 /// The batch must wait for a cross-shard transaction. Either that transaction has locked some of
 /// the keys, or the batch is part of it and still lacks the values from the other shards.
 const STATUS_BLOCKED: u8 = 6;
+/// The batch's idempotency key belongs to a different request.
+const STATUS_IDEMPOTENCY_KEY_REUSED: u8 = 7;
+const STATUS_IDEMPOTENCY_TABLE_FULL: u8 = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ApplyMode {
@@ -307,7 +313,7 @@ impl<'a> Executor<'a> {
     }
 
     /// Executes or rejects one client batch, whose first command has `revision`. A batch with
-    /// session 0 has no session, and is not deduplicated.
+    /// session 0 has no session, and is deduplicated only if it has an idempotency key.
     fn execute_batch(
         &mut self,
         batch: &BatchView<'_>,
@@ -323,6 +329,10 @@ impl<'a> Executor<'a> {
                 .then_some(STATUS_BLOCKED),
             false => Some(STATUS_WRONG_SHARD),
         };
+        if let Some(request) = batch.idempotency() {
+            let rejection_status = rejection_status();
+            return self.execute_idempotent(batch, &request, rejection_status, revision, out);
+        }
         if batch.session == 0 {
             if let Some(status) = rejection_status() {
                 self.reject(out, batch, status, NO_SEQUENCE);
@@ -373,6 +383,57 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
+    /// Executes a transaction that has an idempotency key, or repeats its first results. A repeat is
+    /// answered even if its keys have since moved or been locked, which `rejection_status` reports.
+    fn execute_idempotent(
+        &mut self,
+        batch: &BatchView<'_>,
+        request: &Idempotency<'_>,
+        rejection_status: Option<u8>,
+        revision: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), StoreError> {
+        let mut table = self.dispatcher().into_idempotency_table();
+        match (table.look_up(request)?, rejection_status) {
+            (Lookup::Repeat { revision, results }, _) if self.mode.wants_results => {
+                let header = ResultBatchHeader {
+                    status: STATUS_APPLIED,
+                    first_revision: revision,
+                    count: batch.count,
+                    last_sequence: NO_SEQUENCE,
+                };
+                let (results, data) = decode_stored_results(&results)?;
+                write_result_batch(out, header, results, data);
+            }
+            (Lookup::Repeat { .. }, _) => {}
+            (Lookup::Reused, _) => {
+                self.reject(out, batch, STATUS_IDEMPOTENCY_KEY_REUSED, NO_SEQUENCE)
+            }
+            (Lookup::Full, _) => {
+                self.reject(out, batch, STATUS_IDEMPOTENCY_TABLE_FULL, NO_SEQUENCE)
+            }
+            (Lookup::RetryLater, _) => {
+                let results = &mut self.result_builder;
+                results.begin_batch(self.mode.wants_results, /* has_session */ false, 1);
+                results.push_outcome(Outcome::rejected(RETRY_LATER));
+                self.reply(out, batch, revision, NO_SEQUENCE);
+            }
+            (Lookup::New, Some(status)) => self.reject(out, batch, status, NO_SEQUENCE),
+            (Lookup::New, None) => {
+                self.dispatcher()
+                    .execute(batch, revision, /* wants_results */ true)?;
+                // A postponed transaction has changed nothing, and its retry must be executed.
+                if self.result_builder.first_status() != Some(RETRY_LATER) {
+                    let results = encode_stored_results(&self.result_builder);
+                    let mut table = self.dispatcher().into_idempotency_table();
+                    table.insert(request, revision, &results)?;
+                }
+                self.reply(out, batch, revision, NO_SEQUENCE);
+            }
+        }
+        Ok(())
+    }
+
     /// Divides the apply batch among the components that execute commands.
     fn dispatcher(&mut self) -> CommandDispatcher<'_> {
         let state = &mut *self.state;
@@ -403,7 +464,8 @@ impl<'a> Executor<'a> {
                 key_range,
             },
             txn_locks: &mut state.txn_locks,
-            users: &mut state.users,
+            group_rows: &mut state.group_rows,
+            idempotency: &mut state.idempotency,
             results: &mut self.result_builder,
             group: self.group,
             group_keyspace: state.descriptor.group_keyspace.id(),

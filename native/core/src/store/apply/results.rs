@@ -91,6 +91,16 @@ impl ResultBuilder {
         self.data_bytes_max = REPLY_BYTES_MAX - REPLY_HEADER_BYTES - results_max * RESULT_BYTES;
     }
 
+    /// Omits the values that would make those of this batch exceed `bytes` in total.
+    pub fn limit_values(&mut self, bytes: usize) {
+        self.data_bytes_max = self.data_bytes_max.min(bytes);
+    }
+
+    /// Returns the status of the batch's first command.
+    pub fn first_status(&self) -> Option<u8> {
+        self.results.first().copied()
+    }
+
     pub fn results(&self) -> &[u8] {
         &self.results
     }

@@ -415,7 +415,7 @@ impl Sessions {
     //          is checked first.
     // Assumes: secrets appear only in batches and in the log. The store, and so any backup, holds
     //          only their hashes (`hash_secret`).
-    // Tested:  tests/store/sessions.rs; test/server/idempotency.test.ts.
+    // Tested:  tests/store/sessions.rs.
     /// Decides whether to execute a batch, and marks its session as used. Also returns the
     /// session's last applied sequence number after this batch, or zero if the session is unknown
     /// or the secret is wrong.
@@ -555,7 +555,7 @@ impl Sessions {
 
 /// Encodes `| length of results u32 LE | results … | data … |`. `results` holds the fixed-size
 /// `CommandResult`s. `data` holds the values that they return.
-fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
+pub(super) fn encode_stored_results(result_builder: &ResultBuilder) -> Vec<u8> {
     let length = result_builder.results().len() as u32;
     [
         &length.to_le_bytes()[..],

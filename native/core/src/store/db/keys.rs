@@ -23,6 +23,7 @@
 //!              "b" lock id, chunk u32            keys that this group has locked in another shard
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
+//!              "i" …                             the idempotency table (`apply/idempotency.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family
@@ -45,6 +46,7 @@ pub(in crate::store) const KIND_TIMER: u8 = 4;
 
 pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
 pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
+pub(in crate::store) const IDEMPOTENCY_TOTALS_KEY: &[u8] = b"idempotency";
 pub(in crate::store) const USERS_KEY: &[u8] = b"users";
 pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
 pub(in crate::store) const CHANGE_LOG_PAGE_TAG: u8 = b'x';

@@ -22,12 +22,15 @@ pub struct StoreStatus {
     /// The number of client sessions, which deduplicate retried writes. `None` if they could not be
     /// counted without waiting for a Raft group that was executing log entries.
     pub sessions: Option<u64>,
+    /// The size of the idempotency table.
+    pub idempotency_bytes: u64,
 }
 
 pub(in crate::store) fn status(
     database: &Database,
     read_snapshots: usize,
     sessions: Option<usize>,
+    idempotency_bytes: u64,
 ) -> StoreStatus {
     let read_property = |name: &rocksdb::properties::PropName| database.int_property(name);
     StoreStatus {
@@ -41,5 +44,6 @@ pub(in crate::store) fn status(
             || read_property(properties::ACTUAL_DELAYED_WRITE_RATE) != 0,
         read_snapshots: read_snapshots as u64,
         sessions: sessions.map(|sessions| sessions as u64),
+        idempotency_bytes,
     }
 }

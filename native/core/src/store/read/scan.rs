@@ -14,7 +14,9 @@ use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_changes, parse_scan};
 use crate::store::StoreError;
-use crate::store::db::keys::{PREFIX_BYTES, USERS_KEY, data_row_range_between, group_prefix};
+use crate::store::db::keys::{
+    IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between, group_prefix,
+};
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
 use crate::store::shard::published::PublishedGroups;
@@ -175,10 +177,11 @@ fn read_page(
     snapshot: &ReadSnapshot,
     scan_request: &ParsedScan<'_>,
 ) -> Result<(ScanPageWriter, bool), StoreError> {
-    // A `system` scan reads cluster metadata instead of client keys. The user accounts are a
-    // special case: they are stored in one separate row, so they always form a single page.
-    if scan_request.system && scan_request.first == USERS_KEY {
-        return Ok((users_page(snapshot, scan_request.keys_only)?, false));
+    // A `system` scan reads cluster metadata instead of client keys. The user accounts and the
+    // totals of the idempotency table are special cases: each is one separate row.
+    if scan_request.system && [USERS_KEY, IDEMPOTENCY_TOTALS_KEY].contains(&scan_request.first) {
+        let page = group_row_page(snapshot, scan_request.first, scan_request.keys_only)?;
+        return Ok((page, false));
     }
     // The descriptor holds the shard's key range, transaction locks and RocksDB key prefix.
     let descriptor = snapshot.descriptor();
@@ -250,16 +253,20 @@ fn read_page(
     Ok((page, false))
 }
 
-/// Answers a scan that explicitly asks for the users row. The page is empty if there is no row.
-fn users_page(snapshot: &ReadSnapshot, keys_only: bool) -> Result<ScanPageWriter, StoreError> {
+/// Answers a scan that asks for one of the group's own rows. The page is empty if there is no row.
+fn group_row_page(
+    snapshot: &ReadSnapshot,
+    key: &[u8],
+    keys_only: bool,
+) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
     if let Some(row) = snapshot.get(
         &group_prefix(snapshot.descriptor().group_keyspace.id()),
-        USERS_KEY,
+        key,
     )? {
         let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
-        page.push(USERS_KEY, stored.revision, stored.expires_at, value);
+        page.push(key, stored.revision, stored.expires_at, value);
     }
     Ok(page)
 }

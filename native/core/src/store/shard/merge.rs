@@ -6,7 +6,8 @@
 //!
 //! Client sessions deduplicate retried writes. They are kept only if the store had a single group.
 //! A client that retries a write from a dropped session receives a "session expired" error, so the
-//! write is never applied as a new one.
+//! write is never applied as a new one. The idempotency table is always kept, because a missing
+//! entry would let its request run again.
 
 use super::published::PublishedGroups;
 use crate::store::db::database::Database;

@@ -1,0 +1,221 @@
+//! The idempotency table: the results of recent transactions that had an idempotency key, from
+//! which their repeats are answered. Only the meta group receives such transactions (see
+//! `ts/server/http/idempotent-writer.ts`).
+//!
+//! The table is in the group's own rows, so snapshots contain it, a split does not move it, and no
+//! command on client keys sees it. Each row is a stored value: a number in the revision field, and
+//! bytes. An *id* is the hash of a user followed by the hash of an idempotency key.
+//!
+//! ```text
+//! row key                   number            bytes (integers are u64 LE)
+//! "ie" id                   the revision      | request hash | results, as a session stores them |
+//! "iq" position u64 BE      the expiry time   | id | size of the entry |
+//! "iu" user hash            the user's bytes
+//! "idempotency"             all bytes         | first position | next position |
+//! ```
+//!
+//! The "iq" rows are a queue of the entries, oldest first. Each transaction deletes some expired
+//! entries from its front, so the table needs no timers and no range scans.
+//!
+//! SAFETY: a transaction is executed at most once per id, for the retention time.
+//! Claim:   after a transaction has taken effect, each one with its id finds its entry.
+//! Why:     the lookup, the execution and the insertion are one step of the group's log. An entry
+//!          is deleted only after its expiry time; a full table refuses new ids instead.
+//! Assumes: TTL time does not outrun real time (`expiry/clock.rs`). Every replica does the same
+//!          reads and builds the same results, whether or not a client waits for them.
+//! Tested:  test/scenarios/shards/idempotency.test.ts
+
+use super::overlay::Overlay;
+use super::sessions::decode_stored_results;
+use super::staged_data::StagedData;
+use crate::bytes::u64_at;
+use crate::command::Idempotency;
+use crate::store::StoreError;
+use crate::store::db::database::Database;
+use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, group_prefix};
+use crate::store::db::value::StoredValue;
+
+const ENTRY_TAG: &[u8] = b"ie";
+const QUEUE_TAG: &[u8] = b"iq";
+const USER_TAG: &[u8] = b"iu";
+const HASH_BYTES: usize = Idempotency::HASH_BYTES;
+const ID_BYTES: usize = 2 * HASH_BYTES;
+
+/// The size of an entry without its results. It also bounds the number of entries.
+const ENTRY_OVERHEAD_BYTES: u64 = 128;
+/// The most expired entries that one transaction deletes.
+const DELETIONS_MAX: usize = 32;
+/// What the cost budget is charged for reading a row, in addition to its length.
+const ROW_COST: usize = 1024;
+
+/// The size of a group's table, and the bounds of its queue.
+#[derive(Clone, Copy, Default)]
+pub(in crate::store) struct IdempotencyTotals {
+    pub bytes: u64,
+    first_position: u64,
+    next_position: u64,
+}
+
+impl IdempotencyTotals {
+    pub fn load(database: &Database, keyspace: u32) -> Result<IdempotencyTotals, StoreError> {
+        let key = [&group_prefix(keyspace), IDEMPOTENCY_TOTALS_KEY].concat();
+        let Some(row) = database.get(&key, &database.disk_options)? else {
+            return Ok(IdempotencyTotals::default());
+        };
+        let stored = StoredValue::parse(&row)?;
+        if !is_valid_idempotency_row(IDEMPOTENCY_TOTALS_KEY, stored.bytes) {
+            return Err(damaged());
+        }
+        Ok(IdempotencyTotals {
+            bytes: stored.revision,
+            first_position: u64_at(stored.bytes, 0),
+            next_position: u64_at(stored.bytes, 8),
+        })
+    }
+}
+
+/// The decision on a transaction that has an idempotency key.
+pub(super) enum Lookup {
+    /// Execute it, and then call `insert`.
+    New,
+    /// It was executed at `revision`. `results` is the output of `encode_stored_results`.
+    Repeat { revision: u64, results: Vec<u8> },
+    /// The id belongs to a different request.
+    Reused,
+    /// The user's share of the table is used up.
+    Full,
+    /// The record has used up its cost budget, or more expired entries must be deleted first.
+    RetryLater,
+}
+
+pub(super) struct IdempotencyTable<'a> {
+    pub data: StagedData<'a>,
+    pub rows: &'a mut Overlay,
+    pub totals: &'a mut IdempotencyTotals,
+    pub group_keyspace: u32,
+}
+
+impl IdempotencyTable<'_> {
+    pub fn look_up(&mut self, request: &Idempotency<'_>) -> Result<Lookup, StoreError> {
+        self.data.budget.begin_command();
+        if self.data.budget.rejection().is_some() {
+            return Ok(Lookup::RetryLater);
+        }
+        let mut deletions = 0;
+        while deletions < DELETIONS_MAX && self.delete_oldest_if_expired()? {
+            deletions += 1;
+        }
+        if let Some((revision, mut request_hash)) = self.read(&entry_key(request.id))? {
+            let results = request_hash.split_off(HASH_BYTES);
+            return Ok(match request_hash == request.request_hash {
+                true => Lookup::Repeat { revision, results },
+                false => Lookup::Reused,
+            });
+        }
+        // A user may hold as much as is still free. So one user fills at most half of the table,
+        // and each further user at most half of the rest.
+        let free_bytes = request.table_bytes_max.saturating_sub(self.totals.bytes);
+        Ok(match self.user_bytes(request.id)? < free_bytes {
+            true => Lookup::New,
+            false if deletions == DELETIONS_MAX => Lookup::RetryLater,
+            false => Lookup::Full,
+        })
+    }
+
+    pub fn insert(
+        &mut self,
+        request: &Idempotency<'_>,
+        revision: u64,
+        results: &[u8],
+    ) -> Result<(), StoreError> {
+        let size = ENTRY_OVERHEAD_BYTES + results.len() as u64;
+        let entry = [request.request_hash, results].concat();
+        self.data.budget.charge(entry.len());
+        self.rows.put(&entry_key(request.id), revision, &entry);
+        self.rows.put(
+            &queue_key(self.totals.next_position),
+            self.data.expiry_time(request.retention_ms),
+            &[request.id, &size.to_le_bytes()].concat(),
+        );
+        self.totals.next_position += 1;
+        self.adjust_usage(request.id, |bytes| bytes.saturating_add(size))
+    }
+
+    fn delete_oldest_if_expired(&mut self) -> Result<bool, StoreError> {
+        if self.totals.first_position == self.totals.next_position {
+            return Ok(false);
+        }
+        let key = queue_key(self.totals.first_position);
+        let (expires_at, item) = self.read(&key)?.ok_or_else(damaged)?;
+        if !self.data.clock.has_passed(expires_at) {
+            return Ok(false);
+        }
+        let (id, size) = (&item[..ID_BYTES], u64_at(&item, ID_BYTES));
+        self.rows.delete(&key, /* revision */ 0);
+        self.rows.delete(&entry_key(id), /* revision */ 0);
+        self.totals.first_position += 1;
+        self.adjust_usage(id, |bytes| bytes.saturating_sub(size))?;
+        Ok(true)
+    }
+
+    /// Applies `adjust` to the bytes of the user and of the table, and stores the totals.
+    fn adjust_usage(&mut self, id: &[u8], adjust: impl Fn(u64) -> u64) -> Result<(), StoreError> {
+        match adjust(self.user_bytes(id)?) {
+            0 => self.rows.delete(&user_key(id), /* revision */ 0),
+            bytes => self.rows.put(&user_key(id), bytes, &[]),
+        }
+        let totals = &mut *self.totals;
+        totals.bytes = adjust(totals.bytes);
+        let bounds = [totals.first_position, totals.next_position].map(u64::to_le_bytes);
+        self.rows
+            .put(IDEMPOTENCY_TOTALS_KEY, totals.bytes, bounds.as_flattened());
+        Ok(())
+    }
+
+    fn user_bytes(&mut self, id: &[u8]) -> Result<u64, StoreError> {
+        Ok(self.read(&user_key(id))?.map_or(0, |(bytes, _)| bytes))
+    }
+
+    /// Returns the number and the bytes of a row.
+    fn read(&mut self, key: &[u8]) -> Result<Option<(u64, Vec<u8>)>, StoreError> {
+        let prefix = group_prefix(self.group_keyspace);
+        let current = self.data.fetch(self.rows.find(key), prefix, key)?;
+        let row = current.entry(self.rows);
+        self.data
+            .budget
+            .charge(ROW_COST + row.map_or(0, |(_, bytes)| bytes.len()));
+        match row {
+            Some((_, bytes)) if !is_valid_idempotency_row(key, bytes) => Err(damaged()),
+            _ => Ok(row.map(|(number, bytes)| (number, bytes.to_vec()))),
+        }
+    }
+}
+
+/// `key` follows the group's prefix, and `bytes` follows the header of the stored value.
+pub(in crate::store) fn is_valid_idempotency_row(key: &[u8], bytes: &[u8]) -> bool {
+    let are_results = |results| decode_stored_results(results).is_ok();
+    match key.split_at_checked(ENTRY_TAG.len()) {
+        Some((ENTRY_TAG, id)) => {
+            id.len() == ID_BYTES && bytes.get(HASH_BYTES..).is_some_and(are_results)
+        }
+        Some((QUEUE_TAG, position)) => position.len() == 8 && bytes.len() == ID_BYTES + 8,
+        Some((USER_TAG, user)) => user.len() == HASH_BYTES && bytes.is_empty(),
+        _ => key == IDEMPOTENCY_TOTALS_KEY && bytes.len() == 16,
+    }
+}
+
+fn entry_key(id: &[u8]) -> Vec<u8> {
+    [ENTRY_TAG, id].concat()
+}
+
+fn queue_key(position: u64) -> Vec<u8> {
+    [QUEUE_TAG, &position.to_be_bytes()].concat()
+}
+
+fn user_key(id: &[u8]) -> Vec<u8> {
+    [USER_TAG, &id[..HASH_BYTES]].concat()
+}
+
+fn damaged() -> StoreError {
+    StoreError::corrupted("a row of the idempotency table is missing or malformed")
+}
