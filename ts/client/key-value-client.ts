@@ -77,7 +77,7 @@ const INITIAL_LIMITS: TransportLimits = {
   inflightBatchesMax: 1,
 };
 
-/** The components with which a subclass adds commands of its own, as the Redis-compatible server does. */
+/** The components with which the Redis and HTTP listeners add commands of their own. */
 type ClientExtension = ReturnType<typeof createComponents>['extension'];
 
 /**
@@ -113,7 +113,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 
   /** @internal */
-  protected static extensionOf(client: KeyValueClient): ClientExtension {
+  static extensionOf(client: KeyValueClient): ClientExtension {
     return client.#extension;
   }
 
@@ -233,6 +233,6 @@ function createComponents(options: KeyValueClientOptions) {
       traceSource,
     },
     admin,
-    extension: { writes, shardMap, poller, lifecycle, turn, clock, timeoutMs },
+    extension: { writes, shardMap, poller, locks, lifecycle, turn, clock, timeoutMs },
   };
 }

@@ -59,6 +59,20 @@ const WAITER_POLL = {
   longPoll: true,
 };
 
+/** Identifies one acquisition of a lock. Any client that knows these fields can renew and release the lock. */
+export interface DetachedLock {
+  readonly name: Uint8Array;
+  readonly id: Uint8Array;
+  readonly ttlMs: number;
+}
+
+/** A confirmed grant or renewal of a `DetachedLock`. */
+export interface LockGrant {
+  readonly token: number;
+  /** How long the holder may rely on the lock, counted from the start of the call. */
+  readonly validMs: number;
+}
+
 export class LockClient {
   readonly #changeLog: ChangeLogClient;
   readonly #lifecycle: ClientLifecycle;
@@ -93,9 +107,45 @@ export class LockClient {
       this.#clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#timeoutMs);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
+    const request = this.#createRequest(name, ttlMs, signal);
+    return await request.acquire(copyBytes(value), deadline, shouldWait);
+  }
+
+  /**
+   * Acquires a lock on behalf of another process, which must renew and release it. This client keeps no state about the
+   * lock afterwards. The caller validates the arguments.
+   */
+  async acquireDetached(
+    name: Uint8Array,
+    options: { value: Uint8Array; ttlMs: number; wait: boolean; timeoutMs: number; signal: AbortSignal },
+  ): Promise<DetachedLock & LockGrant> {
+    const { value, ttlMs, wait, timeoutMs, signal } = options;
+    if (signal.aborted) throw abortError(signal, 'not-applied');
+    const startedAt = this.#clock.now();
+    const request = this.#createRequest(name, ttlMs, signal);
+    const { token } = await request.acquire(value, startedAt + timeoutMs, wait);
+    const { id, validUntil } = request.detach();
+    return { name, id, ttlMs, token, validMs: Math.floor(validUntil - startedAt) };
+  }
+
+  /** @throws ERAFT_LOCK_LOST if this acquisition no longer holds the lock. */
+  async renewDetached({ name, id, ttlMs }: DetachedLock, timeoutMs: number): Promise<LockGrant> {
+    const command = createCommand(COMMAND.renew, name, id, ttlMs);
+    const { number: token } = await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs);
+    if (token === 0) throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
+    return { token, validMs: Math.floor(VALID_FRACTION * ttlMs) };
+  }
+
+  /** Returns false if this acquisition no longer held the lock. */
+  async releaseDetached({ name, id }: DetachedLock, timeoutMs: number): Promise<boolean> {
+    const command = createCommand(COMMAND.unlock, name, id);
+    return (await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs)).number === 1;
+  }
+
+  #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockRequest {
     // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
     const id = Buffer.concat([generateSessionSecret(this.#secretRandom), generateSessionSecret(this.#secretRandom)]);
-    const request = new LockRequest(
+    return new LockRequest(
       this.#changeLog,
       this.#lifecycle,
       this.#clock,
@@ -105,8 +155,11 @@ export class LockClient {
       ttlMs,
       signal,
     );
-    return await request.acquire(copyBytes(value), deadline, shouldWait);
   }
+}
+
+function lostError(name: Uint8Array, detail: string): EraftError {
+  return new EraftError('ERAFT_LOCK_LOST', `lock ${formatKey(name)} ${detail}. Stop the work that it protects`);
 }
 
 /** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
@@ -159,6 +212,19 @@ class LockRequest {
       // This is `error`, unless an abort or a close has ended the request earlier.
       throw this.#ended.signal.reason;
     }
+  }
+
+  /** Stops renewing the held lock, without releasing it. Throws the abort reason if this request has already ended. */
+  detach(): { id: Uint8Array; validUntil: number } {
+    this.#ended.signal.throwIfAborted();
+    this.#removeTimersAndListeners();
+    return { id: this.#id, validUntil: this.#validUntil };
+  }
+
+  #removeTimersAndListeners(): void {
+    for (const timer of this.#timers) timer.cancel();
+    this.#removeAbortListener();
+    this.#lifecycle.removeCloseHook(this.#onClose);
   }
 
   /**
@@ -277,21 +343,19 @@ class LockRequest {
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
       // `number` is the fencing token, or zero if this request no longer holds the lock.
-      if (result.number === 0) throw this.#lostError('was lost: its key expired, or was overwritten or deleted');
+      if (result.number === 0) throw lostError(this.#name, 'was lost: its key expired, or was overwritten or deleted');
       return this.#extendValidity(sentAt);
     }
   }
 
   #expire(): void {
-    void this.#end(this.#lostError(`was lost: it could not be renewed within ${VALID_FRACTION * this.#ttlMs} ms`));
-  }
-
-  #lostError(detail: string): EraftError {
-    return new EraftError('ERAFT_LOCK_LOST', `lock ${formatKey(this.#name)} ${detail}. Stop the work that it protects`);
+    void this.#end(
+      lostError(this.#name, `was lost: it could not be renewed within ${VALID_FRACTION * this.#ttlMs} ms`),
+    );
   }
 
   #createLock(token: number): Lock {
-    const release = (): Promise<void> => this.#end(this.#lostError('was released'));
+    const release = (): Promise<void> => this.#end(lostError(this.#name, 'was released'));
     const lost = (): AbortSignal => {
       // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.
       if (this.#clock.now() >= this.#validUntil) this.#expire();
@@ -313,9 +377,7 @@ class LockRequest {
    */
   async #end(reason: unknown): Promise<void> {
     if (!this.#ended.signal.aborted) {
-      for (const timer of this.#timers) timer.cancel();
-      this.#removeAbortListener();
-      this.#lifecycle.removeCloseHook(this.#onClose);
+      this.#removeTimersAndListeners();
       const deadline = this.#clock.now() + Math.min(this.#timeoutMs, this.#ttlMs);
       this.#unlockResult = this.#changeLog
         .submitCommand(createCommand(COMMAND.unlock, this.#name, this.#id), deadline)

@@ -7,7 +7,7 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { HTTP_CHANNEL } from '../../base/tracing.js';
-import type { KeyValueClient } from '../../client/key-value-client.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
 import type { LocalTransport } from '../../client/local-transport.js';
 import type { TrendPoint } from '../../doctor/trend.js';
 import type { AccessControl, Caller } from '../../kv/auth/access-control.js';
@@ -20,16 +20,20 @@ import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
 import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
+import { deleteRange } from './delete-range.js';
 import type { Handler } from './exchange.js';
+import { getMany } from './get-many.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
 import { deleteKey, getKey, KEY_PATH, KEY_QUERY_PATH, postKey, putKey } from './key.js';
+import { acquireLock, LOCK_VALUE_BYTES_MAX, lockHolder, releaseLock, renewLock } from './lock.js';
 import { changeNodes, listNodes } from './nodes.js';
+import { openApi } from './openapi.js';
 import { checkOrigin } from './origin.js';
 import { badRequest } from './parse.js';
 import { requiredHttpPermissions } from './permissions.js';
 import { health, metricsResponse, ready, status, trend } from './probes.js';
 import { errorResponse, HttpProblem, type HttpResponse } from './problem.js';
-import { scan } from './scan.js';
+import { scan, scanPage } from './scan.js';
 import { changeShards, listShards } from './shards.js';
 import { createSnapshot, streamSnapshot } from './snapshot.js';
 import { transact } from './transact.js';
@@ -68,6 +72,8 @@ interface Route {
 
 const LEADERLESS = 'the shard of this key has no leader, and too many requests are already waiting; retry later';
 const NO_BODY = new Uint8Array(0);
+/** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
+const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 /** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
 const REPEATABLE_HANDLERS: ReadonlySet<string> = new Set([
@@ -206,7 +212,7 @@ export class HttpApi {
     if (request.path === '/ready') return ready(node); // readiness checks need no authentication
     // If the credentials are revoked during the request, a read or watch is aborted. A write still gets its response.
     const onRevoked =
-      isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
+      isGet(request.method) || REVOCABLE_PATHS.has(request.path) ? () => response.destroy() : () => undefined;
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
     const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
@@ -267,7 +273,7 @@ export class HttpApi {
   }
 }
 
-function buildRoutes({
+export function buildRoutes({
   httpRequestsMax,
   httpDownloadsMax,
   httpWatchesMax,
@@ -280,6 +286,8 @@ function buildRoutes({
     active: 0,
   };
   const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
+  // Waiters have their own limit, so that they cannot keep a holder from renewing or releasing its lock.
+  const lockWaiters: ConcurrencyLimit = { ...requests, description: 'requests are waiting for locks' };
   const route = (handlers: Record<string, keyof Handlers>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
     const get = byMethod.get('GET');
@@ -295,6 +303,13 @@ function buildRoutes({
     ['/v1/users', route({ GET: 'listUsers', POST: 'changeUsers' }, { ...requests }, USERS_REQUEST_BYTES_MAX)],
     ['/v1/whoami', route({ GET: 'whoami' })],
     ['/v1/scan', route({ GET: 'scan' }, downloads)],
+    ['/v1/scan/page', route({ GET: 'scanPage' }, downloads)],
+    ['/v1/get', route({ POST: 'getMany' }, requests, httpBodyBytesMax)],
+    ['/v1/range', route({ DELETE: 'deleteRange' }, requests)],
+    ['/v1/lock', route({ GET: 'lockHolder' }, requests)],
+    ['/v1/lock/acquire', route({ POST: 'acquireLock' }, lockWaiters, LOCK_VALUE_BYTES_MAX)],
+    ['/v1/lock/renew', route({ POST: 'renewLock' }, requests)],
+    ['/v1/lock/release', route({ POST: 'releaseLock' }, requests)],
     ['/v1/watch', route({ GET: 'watch', POST: 'watch' }, watches, LIMITS.valueBytesMax)],
     ['/v1/snapshot', route({ GET: 'backup', POST: 'snapshot' }, downloads)],
     ['/v1/cluster/nodes', route({ GET: 'listNodes', POST: 'changeNodes' }, requests)],
@@ -302,6 +317,7 @@ function buildRoutes({
     // The recent metric samples that the web console charts.
     ['/v1/trend', route({ GET: 'trend' }, requests)],
     ['/v1/status', route({ GET: 'status' })],
+    ['/v1/openapi.json', route({ GET: 'openApi' }, requests)],
     ['/health', route({ GET: 'health' })],
     ['/ready', route({ GET: 'ready' })],
     ['/metrics', route({ GET: 'metrics' })],
@@ -326,6 +342,7 @@ export function createHandlers(
     const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
     return (write, { timeoutMs }) => idempotentWriter.write(idempotent, write, timeoutMs);
   };
+  const { locks } = KeyValueClient.extensionOf(kv);
   return {
     getKey: (exchange) => getKey(exchange, kv),
     putKey: (exchange) => putKey(exchange, selectWriter),
@@ -334,6 +351,14 @@ export function createHandlers(
     transact: (exchange) => transact(exchange, selectWriter),
     scan: (exchange) => scan(exchange, kv),
     watch: (exchange) => watch(exchange, kv, service, clock, closing),
+    scanPage: (exchange) => scanPage(exchange, kv),
+    getMany: (exchange) => getMany(exchange, kv),
+    deleteRange: (exchange) => deleteRange(exchange, kv),
+    lockHolder: (exchange) => lockHolder(exchange, kv),
+    acquireLock: (exchange) => acquireLock(exchange, locks, closing),
+    renewLock: (exchange) => renewLock(exchange, locks),
+    releaseLock: (exchange) => releaseLock(exchange, locks),
+    openApi,
     whoami,
     listUsers: (exchange) => listUsers(exchange, kv.users),
     changeUsers: audited('users', (exchange) => changeUsers(exchange, service, openClient)),

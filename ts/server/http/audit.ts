@@ -19,6 +19,7 @@ const AUDITED_PARAMETERS = [
   'force',
   'size',
   'load',
+  'ms',
   'name',
   'ttlMs',
   'retireMs',
@@ -68,5 +69,5 @@ function auditActionOf(actionName: string, { request, body }: Exchange): AuditAc
   ]);
   // Among audited requests, only those that add or update a user have a body. It lists the user's access rights.
   const details = { ...Object.fromEntries(redacted), ...(body.length > 0 && { rights: parseRights(body) }) };
-  return { action: /^[a-z]{1,16}$/.test(op) ? `${actionName}.${op}` : actionName, details };
+  return { action: /^[a-z]{1,16}$/i.test(op) ? `${actionName}.${op}` : actionName, details };
 }

@@ -1,12 +1,13 @@
 // The exchange that each HTTP handler receives, and helpers that they share.
 import type { Bytes } from '../../base/bytes.js';
+import type { ReadOptions } from '../../client/key-value.js';
 import type { Caller } from '../../kv/auth/access-control.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../backends/backend.js';
-import type { Query } from './parse.js';
+import { badRequest, type Query } from './parse.js';
 import type { HttpResponse } from './problem.js';
 
-const DEFAULT_TIMEOUT_MS = 5_000;
-const HTTP_TIMEOUT_MS_MAX = 60_000;
+export const DEFAULT_TIMEOUT_MS = 5_000;
+export const HTTP_TIMEOUT_MS_MAX = 60_000;
 
 /** One HTTP request and its response. */
 export interface Exchange {
@@ -33,6 +34,31 @@ export type Handler = (exchange: Exchange) => Promise<HttpResponse | undefined> 
 /** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
 export function requestTimeoutMs(query: Query): number {
   return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
+}
+
+export const READ_PARAMETERS = ['consistency', 'minRevision', 'timeout'] as const;
+
+/** Returns the options in the `READ_PARAMETERS` of a query. @throws ERAFT_BAD_REQUEST */
+export function parseReadOptions(query: Query, signal: AbortSignal): ReadOptions {
+  const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
+  return {
+    consistency: query.consistency(),
+    timeoutMs: requestTimeoutMs(query),
+    signal,
+    ...(minRevision === undefined ? {} : { minRevision }),
+  };
+}
+
+/**
+ * Rejects the headers that make a write conditional, for a write that cannot honour them.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
+export function rejectConditionHeaders(request: BackendRequest): void {
+  for (const name of ['If-Match', 'If-None-Match']) {
+    if (request.header(name.toLowerCase()) !== '')
+      throw badRequest(`${request.method} ${request.path} does not support ${name}; remove that header`);
+  }
 }
 
 /** Responds to a HEAD request for a streamed resource, without reading any data. */

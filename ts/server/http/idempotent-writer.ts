@@ -14,7 +14,7 @@ import { createHash } from 'node:crypto';
 import type { Bytes } from '../../base/bytes.js';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import type { KeyCondition } from '../../client/key-value.js';
+import type { Condition } from '../../client/key-value.js';
 import { decodeOperationResults } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
@@ -157,6 +157,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     default: {
       const kinds = write.operations.map((operation) => operationCommand(operation).kind);
       const results = decodeOperationResults(kinds, result);
+      if (write.returnsResults) return { ok: true, revision: result.firstRevision, results };
       const [first] = results;
       const isSingle = results.length === 1 && write.when.length === 0 && kinds[0] !== COMMAND.delete;
       return { ok: true, revision: result.firstRevision, ...(isSingle && first) };
@@ -164,12 +165,13 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
   }
 }
 
-function failedConditions(result: ResultReader, when: readonly KeyCondition[]): FailedCondition[] {
+function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
   const failed: FailedCondition[] = [];
   while (result.next()) {
     // Despite its name, `conditionCount` holds the condition's index in `when` here.
     const index = result.conditionCount;
-    const key = when[index]?.key ?? EMPTY;
+    const condition = when[index];
+    const key = condition !== undefined && 'key' in condition ? condition.key : EMPTY;
     const bytes = typeof key === 'string' ? Buffer.from(key) : key;
     const current = result.present ? currentEntry(bytes, result) : undefined;
     failed.push({ index, current });

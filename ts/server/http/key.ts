@@ -3,7 +3,7 @@
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
 import type { KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, parseReadOptions, READ_PARAMETERS, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
 import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
@@ -36,25 +36,20 @@ function parseKeyAndQuery(exchange: Exchange, allowedParameters: readonly string
 
 export async function getKey(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
   const { request, signal } = exchange;
-  const { key, query } = parseKeyAndQuery(exchange, ['consistency', 'minRevision', 'timeout']);
-  const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
-  const entry = await kv.getEntry(key, {
-    consistency: query.consistency(),
-    timeoutMs: requestTimeoutMs(query),
-    signal,
-    ...(minRevision === undefined ? {} : { minRevision }),
-  });
+  const { key, query } = parseKeyAndQuery(exchange, READ_PARAMETERS);
+  const entry = await kv.getEntry(key, parseReadOptions(query, signal));
   // An error's outcome says whether a write was applied, so a read has none.
   if (entry === undefined) throw new HttpProblem(404, 'KEY_NOT_FOUND', /* outcome */ null, 'key not found');
-  const headers = { ETag: `"${entry.revision}"`, ...OPAQUE_CONTENT_HEADERS };
+  const ttlHeader = entry.ttlMs === undefined ? {} : { 'Eraft-TTL-Ms': String(entry.ttlMs) };
+  const headers = { ETag: `"${entry.revision}"`, ...ttlHeader, ...OPAQUE_CONTENT_HEADERS };
   const ifNoneMatch = request.header('if-none-match');
   if (ifNoneMatch.split(',').some((tag) => tag.trim() === headers.ETag)) return { status: 304, headers, body: '' };
   return { status: 200, headers, body: entry.value };
 }
 
 export async function putKey(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
-  const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'timeout']);
-  const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query) }];
+  const { key, query } = parseKeyAndQuery(exchange, ['ttlMs', 'keepTtl', 'timeout']);
+  const operations = [{ put: key, value: exchange.body, ttlMs: parseTtl(query), keepTtl: query.flag('keepTtl') }];
   return write(exchange, selectWriter, query, { operations, when: parseConditions(exchange, key) });
 }
 

@@ -2,7 +2,7 @@
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster } from '../../client/admin/cluster.js';
 import type { CallOptions } from '../../client/key-value.js';
-import { VOTERS_MAX } from '../../proto/group-conf.js';
+import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
@@ -18,11 +18,12 @@ export async function listNodes({ request, signal }: Exchange, cluster: Cluster)
  * - `replace` replaces node `id` with node `by`.
  * - `lead` transfers leadership to node `id`.
  * - `voters` sets the number of voters to `count`.
+ * - `readLease` sets the duration of read leases to `ms`, which may be `off`.
  *
  * `force` confirms a change that reduces fault tolerance.
  */
 export async function changeNodes({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
-  const query = new Query(request.query, ['op', 'id', 'by', 'count', 'force', 'timeout']);
+  const query = new Query(request.query, ['op', 'id', 'by', 'count', 'ms', 'force', 'timeout']);
   const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
   const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
@@ -35,7 +36,13 @@ export async function changeNodes({ request, signal }: Exchange, cluster: Cluste
       return jsonResponse(200, await cluster.lead(nodeIdParameter('id'), options));
     case 'voters':
       return jsonResponse(200, await cluster.setVoters(query.requiredOddInteger('count', VOTERS_MAX), options));
+    case 'readLease': {
+      const ms = query.text('ms') === 'off' ? null : query.integer('ms', READ_LEASE_MS_MIN, READ_LEASE_MS_MAX);
+      if (ms === undefined) throw badRequest('parameter ms is required; use ms=off to turn read leases off');
+      await cluster.setReadLease(ms, options);
+      return jsonResponse(200, { readLeaseMs: ms });
+    }
     default:
-      throw badRequest('op must be remove, replace, lead or voters');
+      throw badRequest('op must be remove, replace, lead, voters or readLease');
   }
 }

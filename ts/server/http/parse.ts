@@ -132,6 +132,26 @@ export function requireIntegerInRange(text: string, min: number, max: number, la
   return value;
 }
 
+/** @throws ERAFT_BAD_REQUEST unless the body is JSON in UTF-8. */
+export function parseJson(body: Uint8Array): unknown {
+  try {
+    return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body));
+  } catch (error) {
+    throw badRequest(`the body is not JSON: ${(error as Error).message}`);
+  }
+}
+
+/** Returns the fields of a JSON object. @throws ERAFT_BAD_REQUEST if it is not an object or has an unknown field. */
+export function parseObject(value: unknown, label: string, allowedFields: readonly string[]): Record<string, unknown> {
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    throw badRequest(`${label} must be an object`);
+  for (const name of Object.keys(value)) {
+    if (!allowedFields.includes(name))
+      throw badRequest(`${label}: unknown field ${JSON.stringify(name)}; allowed: ${allowedFields.join(', ')}`);
+  }
+  return { ...value };
+}
+
 /** Converts a JSON string or `{"base64": …}` object to bytes. @throws ERAFT_BAD_REQUEST for any other value. */
 export function requireJsonBytes(value: unknown, label: string): Uint8Array {
   if (typeof value === 'string') {

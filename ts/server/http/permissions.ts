@@ -1,9 +1,11 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 
+import type { Condition } from '../../client/key-value.js';
 import { BOUNDS, resolveRange } from '../../client/range.js';
 import { operationCommand } from '../../client/writes/transact-commands.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import type { BackendRequest } from '../backends/backend.js';
+import { parseKeys } from './get-many.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './parse.js';
 import { parseTransaction } from './transact.js';
@@ -18,23 +20,33 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
   // A node that cannot reach a leader may have outdated user accounts, so it refuses most requests. It still serves
   // stale reads, which access control recognizes by this mark.
-  const markIfStaleRead = (permission: Permission): Permission[] =>
-    query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission];
+  const markIfStaleRead = (...permissions: Permission[]): Permission[] =>
+    query.text('consistency') === 'stale' ? asStaleReads(permissions) : permissions;
   if (path.startsWith(KEY_PATH))
     return markIfStaleRead(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     // KEY_PATH (above) has the key in the path, and KEY_QUERY_PATH has it in the query string.
     case KEY_QUERY_PATH:
+    case '/v1/range':
     case '/v1/scan':
+    case '/v1/scan/page':
       return markIfStaleRead(permissionForQuery(right, query));
+    case '/v1/get':
+      return markIfStaleRead(...parseKeys(body).map((key) => keyPermission('read', key)));
+    case '/v1/lock':
+    case '/v1/lock/acquire':
+    case '/v1/lock/renew':
+    case '/v1/lock/release':
+      return markIfStaleRead(keyPermission(right, query.required('key')));
     case '/v1/watch':
       return [permissionForQuery('read', query)];
     case '/v1/transact': {
       // `when` lists the transaction's conditions.
       const { when, operations } = parseTransaction(body);
       const writes = operations.map((operation) => keyPermission('write', operationCommand(operation).key));
-      return [...when.map(({ key }) => keyPermission('read', key)), ...writes];
+      return [...when.map(permissionForCondition), ...writes];
     }
+    case '/v1/openapi.json':
     case '/v1/whoami':
       // These need no permission.
       return [];
@@ -48,6 +60,10 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
     default:
       return [ADMIN];
   }
+}
+
+function permissionForCondition(condition: Condition): Permission {
+  return 'count' in condition ? { right: 'read', keys: resolveRange(condition) } : keyPermission('read', condition.key);
 }
 
 /**

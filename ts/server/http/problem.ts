@@ -128,6 +128,7 @@ export function errorResponse(error: unknown, isIdempotent = false): HttpRespons
     leader: error.leader,
     bytes: error.bytes,
     bytesMax: error.bytesMax,
+    deletedCount: error.deletedCount,
   };
   return jsonResponse(status, body, headers);
 }

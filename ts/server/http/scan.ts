@@ -1,22 +1,18 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
-import type { KeyValue, ScanOptions } from '../../client/key-value.js';
+// GET /v1/scan/page: returns one page of a key range, with a cursor for the next one.
+import { MiB } from '../../base/limits.js';
+import type { Entry, KeyValue, ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { type Exchange, requestTimeoutMs, sendHeadersOnly } from './exchange.js';
-import { Query } from './parse.js';
-import { errorResponse, type HttpResponse } from './problem.js';
+import { type Exchange, parseReadOptions, READ_PARAMETERS, sendHeadersOnly } from './exchange.js';
+import { badRequest, Query } from './parse.js';
+import { errorResponse, type HttpResponse, jsonResponse } from './problem.js';
 import { jsonEntry } from './writes.js';
 
-const PARAMETERS = [
-  // The range: prefix, gte, gt, lt and lte.
-  ...BOUNDS,
-  'reverse',
-  'limit',
-  'keysOnly',
-  'snapshot',
-  'consistency',
-  'minRevision',
-  'timeout',
-] as const;
+const PARAMETERS = [...BOUNDS, 'reverse', 'limit', 'keysOnly', ...READ_PARAMETERS];
+/** The number of entries in a response of /v1/scan/page. */
+export const PAGE_LIMIT = { default: 100, max: 1_000 };
+/** Such a response also ends at this size of keys and values, but has at least one entry. */
+const PAGE_BYTES = 1 * MiB;
 /** Lines are sent in chunks of about this size. */
 const CHUNK_CHARS = 64 * 1024;
 const HEADERS = { 'Content-Type': 'application/x-ndjson' };
@@ -30,17 +26,19 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  */
 export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpResponse | undefined> {
   const { request, response, signal } = exchange;
-  const options = parseScanOptions(new Query(request.query, PARAMETERS));
+  const query = new Query(request.query, [...PARAMETERS, 'snapshot']);
+  // `snapshot` reads all pages from one point-in-time view. This is unrelated to Raft snapshots.
+  const options = { ...parseScanOptions(query, signal), snapshot: query.flag('snapshot') };
   if (request.method === 'HEAD') return sendHeadersOnly(exchange, HEADERS);
   // If many HTTP requests are in progress, fail at once rather than wait for a shard to elect a leader. Only the shard
   // at the range's lower bound is checked. '' is the start of the key space.
   exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
   try {
-    for await (const page of kv.scan({ ...options, signal }).pages()) {
+    for await (const page of kv.scan(options).pages()) {
       if (!response.started) response.start(200, HEADERS);
       let lines = '';
-      for (const { key, value, revision } of page) {
-        lines += `${JSON.stringify(jsonEntry({ key, value: options.keysOnly ? undefined : value, revision }))}\n`;
+      for (const entry of page) {
+        lines += `${JSON.stringify(scannedEntry(entry, options))}\n`;
         if (lines.length < CHUNK_CHARS) continue;
         await exchange.writeChunk(lines);
         lines = '';
@@ -59,19 +57,36 @@ export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpRespon
   return undefined;
 }
 
-function parseScanOptions(query: Query): ScanOptions {
+export async function scanPage(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+  const query = new Query(exchange.request.query, [...PARAMETERS, 'cursor']);
+  const limit = query.integer('limit', 1, PAGE_LIMIT.max) ?? PAGE_LIMIT.default;
+  const options = {
+    ...parseScanOptions(query, exchange.signal),
+    limit,
+    pageBytes: PAGE_BYTES,
+    cursor: query.text('cursor'),
+  };
+  exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
+  try {
+    const { entries, cursor = null } = await kv.scan(options).page();
+    return jsonResponse(200, { entries: entries.map((entry) => scannedEntry(entry, options)), cursor });
+  } catch (error) {
+    // The scan reports an invalid cursor as a TypeError or RangeError.
+    throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
+  }
+}
+
+function scannedEntry(entry: Entry<Uint8Array, Uint8Array>, { keysOnly }: ScanOptions): object {
+  return jsonEntry(keysOnly ? { ...entry, value: undefined } : entry);
+}
+
+function parseScanOptions(query: Query, signal: AbortSignal): ScanOptions {
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
-  const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
   return {
     ...query.pick(BOUNDS),
     ...(limit === undefined ? {} : { limit }),
-    // The serving replica must have applied at least this revision (a shard's write counter).
-    ...(minRevision === undefined ? {} : { minRevision }),
     reverse: query.flag('reverse'),
     keysOnly: query.flag('keysOnly'),
-    // Reads all pages from one point-in-time view. This is unrelated to Raft snapshots.
-    snapshot: query.flag('snapshot'),
-    consistency: query.consistency(),
-    timeoutMs: requestTimeoutMs(query),
+    ...parseReadOptions(query, signal),
   };
 }

@@ -1,10 +1,11 @@
 // POST /v1/transact: applies several operations atomically if all conditions hold.
 
 import { LIMITS } from '../../base/limits.js';
-import type { KeyCondition, Operation } from '../../client/key-value.js';
+import type { Condition, Operation } from '../../client/key-value.js';
+import { BOUNDS } from '../../client/range.js';
 import { operationCommand } from '../../client/writes/transact-commands.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
-import { badRequest, Query, requireJsonBytes } from './parse.js';
+import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
 
@@ -23,29 +24,23 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
     exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
   const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
-  return jsonResponse(200, { ok: true, revision: result.revision });
+  return jsonResponse(200, { ok: true, revision: result.revision, results: result.results });
 }
 
 /** @throws ERAFT_BAD_REQUEST with the JSON path of the invalid field. */
 export function parseTransaction(body: Uint8Array): HttpWrite {
-  let value: unknown;
-  try {
-    value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body));
-  } catch (error) {
-    throw badRequest(`the body is not JSON: ${(error as Error).message}`);
-  }
-  const { ops, when = [] } = parseObject(value, 'the body', ['ops', 'when']);
+  const { ops, when = [] } = parseObject(parseJson(body), 'the body', ['ops', 'when']);
   if (!Array.isArray(ops) || ops.length === 0) throw badRequest('ops must be a list with at least one operation');
   if (!Array.isArray(when)) throw badRequest('when must be a list of conditions');
   // The transaction is sent as a batch with one command per operation and condition, plus one that wraps them.
   if (ops.length + when.length >= LIMITS.batchCommandsMax)
     throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
-  return { operations: ops.map(parseOperation), when: when.map(parseCondition) };
+  return { operations: ops.map(parseOperation), when: when.map(parseCondition), returnsResults: true };
 }
 
 function parseOperation(value: unknown, index: number): Operation {
   const path = `ops[${index}]`;
-  const op = parseObject(value, path, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs']);
+  const op = parseObject(value, path, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs', 'keepTtl']);
   const kinds = ['put', 'append', 'delete', 'increment'].filter((kind) => kind in op);
   const kind = kinds[0];
   if (kind === undefined || kinds.length > 1)
@@ -58,37 +53,40 @@ function parseOperation(value: unknown, index: number): Operation {
   const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, /* min */ 1) } : {};
   if ('ttlMs' in op && (kind === 'delete' || kind === 'append'))
     throw badRequest(`${path}: ${kind} does not accept ttlMs`);
+  if ('keepTtl' in op && kind !== 'put') throw badRequest(`${path}: ${kind} does not accept keepTtl`);
+  const keep = 'keepTtl' in op ? { keepTtl: parseBoolean(op.keepTtl, `${path}.keepTtl`) } : {};
   if (kind === 'delete') return { delete: key };
-  if (kind === 'increment') return { increment: key, by: parseInteger(op.by ?? 1, `${path}.by`), ...expiry };
+  if (kind === 'increment')
+    return { increment: key, by: parseInteger('by' in op ? op.by : 1, `${path}.by`), ...expiry };
   const bytes = requireJsonBytes(op.value, `${path}.value`);
-  return kind === 'put' ? { put: key, value: bytes, ...expiry } : { append: key, value: bytes };
+  return kind === 'put' ? { put: key, value: bytes, ...expiry, ...keep } : { append: key, value: bytes };
 }
 
-function parseCondition(value: unknown, index: number): KeyCondition {
+function parseCondition(value: unknown, index: number): Condition {
   const path = `when[${index}]`;
-  const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists']);
+  const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists', 'count', ...BOUNDS]);
+  if (['count', ...BOUNDS].some((field) => field in condition)) return parseRangeCondition(condition, path);
   const key = requireJsonBytes(condition.key, `${path}.key`);
   if (Object.keys(condition).length !== 2)
     throw badRequest(`${path} must have key, and one of revision, value, exists`);
   if ('revision' in condition)
     return { key, revision: parseInteger(condition.revision, `${path}.revision`, /* min */ 0) };
   if ('value' in condition) return { key, value: requireJsonBytes(condition.value, `${path}.value`) };
-  if (typeof condition.exists === 'boolean') return { key, exists: condition.exists };
-  throw badRequest(`${path}.exists must be true or false`);
+  return { key, exists: parseBoolean(condition.exists, `${path}.exists`) };
+}
+
+function parseRangeCondition(value: unknown, path: string): Condition {
+  const { count, ...fields } = parseObject(value, `${path}, a condition on a range`, ['count', ...BOUNDS]);
+  const bounds = Object.entries(fields).map(([name, bound]) => [name, requireJsonBytes(bound, `${path}.${name}`)]);
+  return { ...Object.fromEntries(bounds), count: parseInteger(count, `${path}.count`, /* min */ 0) };
+}
+
+function parseBoolean(value: unknown, label: string): boolean {
+  if (typeof value === 'boolean') return value;
+  throw badRequest(`${label} must be true or false`);
 }
 
 function parseInteger(value: unknown, label: string, min = -Number.MAX_SAFE_INTEGER): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= min) return value;
   throw badRequest(`${label} must be an integer from ${min} to ${Number.MAX_SAFE_INTEGER}`);
-}
-
-/** Returns the fields of a JSON object. @throws ERAFT_BAD_REQUEST if it is not an object or has an unknown field. */
-function parseObject(value: unknown, label: string, allowedFields: readonly string[]): Record<string, unknown> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw badRequest(`${label} must be an object`);
-  for (const name of Object.keys(value)) {
-    if (!allowedFields.includes(name))
-      throw badRequest(`${label}: unknown field ${JSON.stringify(name)}; allowed: ${allowedFields.join(', ')}`);
-  }
-  return { ...value };
 }

@@ -1,7 +1,7 @@
 // The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
 // idempotent-writer.ts handles requests that have one.
 import { toJsonBytes } from '../../base/bytes.js';
-import type { CallOptions, KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
+import type { CallOptions, Condition, KeyValue, Operation, OperationResult } from '../../client/key-value.js';
 import type { Exchange } from './exchange.js';
 import { HttpProblem } from './problem.js';
 
@@ -9,7 +9,9 @@ import { HttpProblem } from './problem.js';
 export interface HttpWrite {
   readonly operations: readonly Operation[];
   /** The conditions that must all hold for the operations to be applied. */
-  readonly when: readonly KeyCondition[];
+  readonly when: readonly Condition[];
+  /** Asks for `WriteSuccess.results`, which makes even a single operation run as a transaction. */
+  readonly returnsResults?: boolean;
 }
 
 /** `length` is the value's new length after a single append, and `value` is the new number after a single increment. */
@@ -17,6 +19,7 @@ export interface WriteSuccess {
   readonly revision: number;
   readonly length?: number;
   readonly value?: number;
+  readonly results?: readonly OperationResult[];
 }
 
 /**
@@ -27,6 +30,7 @@ export interface CurrentEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array | undefined;
   readonly revision: number;
+  readonly ttlMs?: number | undefined;
 }
 
 export interface FailedCondition {
@@ -51,7 +55,8 @@ export type WriterSelector = (exchange: Exchange) => Writer;
 
 /** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {
-  return async ({ operations, when }, options) => {
+  return async ({ operations, when, returnsResults }, options) => {
+    if (returnsResults) return kv.transact(operations, { ...options, when });
     const singleOperation = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
     if (singleOperation === undefined) {
       const result = await kv.transact(operations, { ...options, when });
@@ -66,15 +71,20 @@ export function keyValueWriter(kv: KeyValue): Writer {
     if ('put' in singleOperation)
       return {
         ok: true,
-        revision: (await kv.put(singleOperation.put, singleOperation.value, optionsWithTtl)).revision,
+        revision: (
+          await kv.put(singleOperation.put, singleOperation.value, {
+            ...optionsWithTtl,
+            keepTtl: singleOperation.keepTtl,
+          })
+        ).revision,
       };
     return { ok: true, ...(await kv.increment(singleOperation.increment, singleOperation.by, optionsWithTtl)) };
   };
 }
 
-/** JSON.stringify omits an undefined `value`. */
-export function jsonEntry({ key, value, revision }: CurrentEntry): object {
-  return { key: toJsonBytes(key), value: value && toJsonBytes(value), revision };
+/** JSON.stringify omits an undefined `value` or `ttlMs`. */
+export function jsonEntry({ key, value, revision, ttlMs }: CurrentEntry): object {
+  return { key: toJsonBytes(key), value: value && toJsonBytes(value), revision, ttlMs };
 }
 
 /**

@@ -1,0 +1,39 @@
+// DELETE /v1/range: deletes the keys in a range.
+import type { KeyValue } from '../../client/key-value.js';
+import { BOUNDS, type RangeOptions, resolveRange } from '../../client/range.js';
+import { KEY_WORK } from '../../kv/auth/quota.js';
+import { type Exchange, rejectConditionHeaders, requestTimeoutMs } from './exchange.js';
+import { badRequest, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+
+export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+  const { request, signal } = exchange;
+  const query = new Query(request.query, [...BOUNDS, 'all', 'limit', 'reverse', 'timeout']);
+  rejectConditionHeaders(request);
+  const bounds = parseBounds(query);
+  const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
+  exchange.rejectIfBusyAndLeaderless(resolveRange(bounds).first);
+  const { revision, count } = await kv.deleteRange({
+    ...bounds,
+    ...(limit === undefined ? {} : { limit }),
+    reverse: query.flag('reverse'),
+    timeoutMs: requestTimeoutMs(query),
+    signal,
+  });
+  exchange.caller.chargeWorkToQuota(KEY_WORK * count);
+  return jsonResponse(200, { revision, count });
+}
+
+/** An empty parameter usually comes from an unset variable, so it must never widen the range. */
+function parseBounds(query: Query): RangeOptions {
+  const given = BOUNDS.filter((name) => query.bytes(name) !== undefined);
+  const empty = [...given, 'all'].find((name) => query.bytes(name)?.length === 0);
+  if (empty !== undefined) throw badRequest(`parameter ${empty} is empty; to delete every key, send only all=true`);
+  if (query.flag('all')) {
+    if (given.length > 0) throw badRequest(`all=true deletes every key, and cannot be combined with ${given[0]}`);
+    return { gte: '' };
+  }
+  if (given.length === 0)
+    throw badRequest(`the range is missing; give one of ${BOUNDS.join(', ')}, or all=true to delete every key`);
+  return query.pick(BOUNDS);
+}

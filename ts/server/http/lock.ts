@@ -1,0 +1,90 @@
+// /v1/lock: the locks of `KeyValue.lock`, with one request for each step. A node keeps nothing between those requests,
+// so any node serves any step.
+//
+// SAFETY: a client that stops `validMs` after it sent a successful request stops before the next holder starts.
+// Claim:   the lock lasts that long, unless the client releases it or an ordinary write replaces its key.
+// Why:     `validMs` counts from the arrival of the request, which is after the client sent it, and ends when a
+//          `Lock` would be lost (ts/client/lock.ts). No delayed request can end the lock sooner. Each acquisition gets
+//          a new id, so the unlock command of an abandoned attempt does not affect its retry. The id contains the TTL,
+//          so a delayed renewal cannot set a shorter one.
+// Assumes: the clocks drift by less than a fifth of the TTL during `validMs`, and the client is not paused.
+// Tested:  test/server/http-locks.test.ts
+import { toJsonBytes } from '../../base/bytes.js';
+import { KiB } from '../../base/limits.js';
+import { onAbort } from '../../client/abort.js';
+import type { KeyValue } from '../../client/key-value.js';
+import type { DetachedLock, LockClient } from '../../client/lock.js';
+import { TIMEOUT_MS_MAX } from '../../client/options.js';
+import {
+  type Exchange,
+  parseReadOptions,
+  READ_PARAMETERS,
+  rejectConditionHeaders,
+  requestTimeoutMs,
+} from './exchange.js';
+import { badRequest, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+
+/**
+ * A waiter writes its value to the log four times per TTL. The minimum TTL and the maximum size of the value therefore
+ * bound the work that one request causes.
+ */
+export const LOCK_TTL_MS = { default: 10_000, min: 1_000, max: TIMEOUT_MS_MAX };
+export const LOCK_VALUE_BYTES_MAX = 4 * KiB;
+/** The id of an acquisition: the request id that the shard stores, and the TTL. */
+export const LOCK_ID_PATTERN = /^([0-9a-f]{32})-([0-9]{4,10})$/;
+
+export async function acquireLock(exchange: Exchange, locks: LockClient, closing: AbortSignal): Promise<HttpResponse> {
+  const { name, query } = parseNameAndQuery(exchange, ['ttlMs', 'wait', 'timeout']);
+  rejectConditionHeaders(exchange.request);
+  const abort = new AbortController();
+  const options = {
+    value: exchange.body,
+    ttlMs: query.integer('ttlMs', LOCK_TTL_MS.min, LOCK_TTL_MS.max) ?? LOCK_TTL_MS.default,
+    wait: query.text('wait') === undefined || query.flag('wait'),
+    timeoutMs: requestTimeoutMs(query),
+    signal: abort.signal,
+  };
+  // The waiter leaves the queue when its client disconnects or the server shuts down.
+  const signals = [exchange.signal, closing];
+  if (signals.some(({ aborted }) => aborted)) abort.abort();
+  const listenerRemovers = signals.map((signal) => onAbort(signal, () => abort.abort()));
+  try {
+    const { id, ttlMs, token, validMs } = await locks.acquireDetached(name, options);
+    return jsonResponse(200, { id: `${Buffer.from(id).toString('hex')}-${ttlMs}`, token, validMs });
+  } finally {
+    for (const removeListener of listenerRemovers) removeListener();
+  }
+}
+
+export async function renewLock(exchange: Exchange, locks: LockClient): Promise<HttpResponse> {
+  const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
+  return jsonResponse(200, await locks.renewDetached(parseLock(name, query), requestTimeoutMs(query)));
+}
+
+export async function releaseLock(exchange: Exchange, locks: LockClient): Promise<HttpResponse> {
+  const { name, query } = parseNameAndQuery(exchange, ['id', 'timeout']);
+  return jsonResponse(200, { released: await locks.releaseDetached(parseLock(name, query), requestTimeoutMs(query)) });
+}
+
+export async function lockHolder(exchange: Exchange, kv: KeyValue): Promise<HttpResponse> {
+  const { name, query } = parseNameAndQuery(exchange, READ_PARAMETERS);
+  const holder = await kv.holder(name, parseReadOptions(query, exchange.signal));
+  return jsonResponse(200, { holder: holder ? { value: toJsonBytes(holder.value), token: holder.token } : null });
+}
+
+/** Returns the name of the lock, and the other parameters. Also sheds load. */
+function parseNameAndQuery(exchange: Exchange, parameters: readonly string[]): { name: Uint8Array; query: Query } {
+  const query = new Query(exchange.request.query, ['key', ...parameters]);
+  const name = query.required('key');
+  exchange.rejectIfBusyAndLeaderless(name);
+  return { name, query };
+}
+
+function parseLock(name: Uint8Array, query: Query): DetachedLock {
+  const [, hex, digits] = LOCK_ID_PATTERN.exec(query.text('id') ?? '') ?? [];
+  const ttlMs = Number(digits);
+  if (hex === undefined || ttlMs < LOCK_TTL_MS.min || ttlMs > LOCK_TTL_MS.max)
+    throw badRequest('parameter id must be the id that POST /v1/lock/acquire returned');
+  return { name, id: Buffer.from(hex, 'hex'), ttlMs };
+}
