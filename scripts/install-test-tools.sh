@@ -6,6 +6,7 @@ set -euo pipefail
 programs="${XDG_CACHE_HOME:-$HOME/.cache}/eraft/programs"
 PATH="$PATH:$programs:/usr/sbin:/sbin"
 actionlint_version=1.7.12
+requirements="$(cd "$(dirname "$0")/.." && pwd)/test/requirements.txt"
 
 has() { command -v "$1" >/dev/null; }
 
@@ -20,6 +21,7 @@ has "${CHROMIUM:-chromium}" || packages+=(chromium fonts-dejavu-core)
 for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools spin systemd-analyze:systemd tclsh:tcl; do
   has "${entry%:*}" || packages+=("${entry#*:}")
 done
+python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
 if [ ${#packages[@]} -gt 0 ]; then
   echo "Installing ${packages[*]}"
   apt_get update
@@ -42,6 +44,24 @@ for name in prometheus promtool; do
   fi
   cp "usr/bin/$name" "$programs"
 done
+
+# The tests run Schemathesis and the Python examples with `eraft-python`, which has their packages.
+venv="$(dirname "$programs")/python"
+if ! cmp -s "$requirements" "$venv/requirements.txt" || ! eraft-python -c '' 2>/dev/null; then
+  echo "Installing Schemathesis and redis-py into $venv"
+  python3 -m venv "$venv"
+  "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --requirement "$requirements"
+  printf '#!/bin/sh\nexec "%s" "$@"\n' "$venv/bin/python" >"$programs/eraft-python"
+  chmod +x "$programs/eraft-python"
+  cp "$requirements" "$venv"
+fi
+
+# The Go of Debian 12 is too old for the Go examples.
+if ! has go && has micromamba; then
+  echo "Installing Go into $programs"
+  micromamba create -qy -p "$programs/../go" -c conda-forge 'go-nocgo>=1.26'
+  ln -sf ../go/bin/go "$programs"
+fi
 
 if ! has actionlint; then
   echo "Installing actionlint into $programs"

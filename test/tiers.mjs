@@ -54,7 +54,10 @@ const GROUPS = {
     ...['client/client', 'client/process', 'client/failover', 'client/web-socket', 'client/web-socket-hostile'],
     ...['transport/untrusted-peers', 'transport/tcp-network'],
   ],
-  e2e: ['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
+  e2e: [
+    ...['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'server/schemathesis', 'doctor', 'monitoring'],
+    'checks/workflows',
+  ],
 };
 
 /**
@@ -85,6 +88,8 @@ const REQUIREMENTS = {
   'docs/site': ['Chromium'],
   'doctor/command': ['Linux', 'gcc', 'prlimit'],
   'embed/disk-full': ['Linux', 'user namespaces'],
+  'examples/go': ['go'],
+  'examples/python': ['eraft-python'],
   model: ['spin', 'gcc'],
   'monitoring/alerts': ['promtool'],
   mutants: ['git'],
@@ -92,6 +97,7 @@ const REQUIREMENTS = {
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
   'redis/packages': ['redis-cli'],
+  'server/schemathesis': ['eraft-python'],
   'tls/chains': ['openssl'],
   'test:endurance': ['Linux', 'gcc'],
   'test:mutants': ['git'],

@@ -222,6 +222,15 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.start(sandbox.programCommand(takeSnippet('sentinels'), reads), /hello hello/);
   },
 
+  async 'docs/how-to/develop/other-languages.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start(takeSnippet('eraft cluster'));
+    await machine1.run(takeSnippet('openapi.json'), /v1\/transact/);
+    await machine1.run(takeSnippet('lock/acquire'));
+    await machine1.run(takeSnippet('lock/renew'), /"validMs":48000/);
+    await machine1.run(takeSnippet('lock/release'), /"released":true/);
+  },
+
   async 'examples/ledger/README.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.run('cp -r node_modules/eraft/examples/ledger . && cd ledger');

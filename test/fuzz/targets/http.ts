@@ -6,9 +6,18 @@ import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { countCursorShards, decodeCursor, encodeCursor } from '../../../ts/client/watch/cursor.js';
 import type { BackendRequest } from '../../../ts/server/backends/backend.js';
 import { parseCredentials } from '../../../ts/server/credentials.js';
+import { parseReadOptions } from '../../../ts/server/http/exchange.js';
+import { parseKeys } from '../../../ts/server/http/get-many.js';
 import { parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
 import { checkOrigin } from '../../../ts/server/http/origin.js';
-import { parseEtagRevision, percentDecode, Query, splitOnce } from '../../../ts/server/http/parse.js';
+import {
+  parseEtagRevision,
+  parseJson,
+  parseObject,
+  percentDecode,
+  Query,
+  splitOnce,
+} from '../../../ts/server/http/parse.js';
 import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, hasErrorCode, type Target } from '../decoder.js';
@@ -51,7 +60,13 @@ export const HTTP: Target = {
     samples: ['key=a+%2Fb&limit=10', 'reverse&consistency=stale'],
     decode(text) {
       const query = new Query(textOf(text), ['key', 'limit', 'reverse', 'consistency']);
-      return [query.text('key'), query.integer('limit', 1, 2 ** 32), query.flag('reverse'), query.consistency()];
+      const { signal } = new AbortController();
+      return [
+        query.text('key'),
+        query.integer('limit', 1, 2 ** 32),
+        query.flag('reverse'),
+        parseReadOptions(query, signal),
+      ];
     },
     check: ([key], text) => assert.equal(key ?? null, new URLSearchParams(textOf(text)).get('key')),
   }),
@@ -60,6 +75,8 @@ export const HTTP: Target = {
       'PUT /v1/kv/a%2Fb',
       'GET /v1/scan?gt=a&lte=%ff',
       'GET /v1/watch?prefix=a',
+      'POST /v1/get?consistency=stale {"keys":["a",{"base64":"AP8="}]}',
+      'POST /v1/lock/acquire?key=a',
       'POST /v1/transact {"ops":[{"delete":"a"}]}',
     ],
     decode(text) {
@@ -76,10 +93,17 @@ export const HTTP: Target = {
     samples: [
       '{"ops":[{"put":"a","value":{"base64":"AP8="},"ttlMs":5}],"when":[{"key":"a","revision":3}]}',
       '{"ops":[{"increment":"n","by":-2},{"delete":"a"}],"when":[{"key":"a","exists":true}]}',
+      '{"ops":[{"put":"a","value":"","keepTtl":true}],"when":[{"prefix":"a","lt":"b","count":2}]}',
       '{"ops":[{"append":"a","value":"b"}],"when":[{"key":"a","value":"c"}]}',
     ],
     decode: parseTransaction,
     encode: ({ operations, when }) => jsonOf({ ops: operations.map(withJsonBytes), when: when.map(withJsonBytes) }),
+  }),
+  'multi-get': decoder({
+    samples: ['{"keys":["a",{"base64":"AP8="}]}'],
+    decode: parseKeys,
+    encode: (keys) => jsonOf({ keys: keys.map(toJsonBytes) }),
+    check: (keys, body) => assert.equal(keys.length, (parseObject(parseJson(body), '', ['keys']).keys as []).length),
   }),
   etag: decoder({
     samples: [' "42" '],
