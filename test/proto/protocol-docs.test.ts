@@ -57,7 +57,7 @@ test('the limits in docs/internals/protocol.md equal the limits in the code', ()
     'keys of one deleteRange': formatCount(LIMITS.deleteRangeKeysMax),
     'pending batches of a session': formatCount(LIMITS.sessionWindow),
     'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
-    'queued calls in a `Client`': `${formatCount(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
+    'queued calls of the HTTP or Redis listener': `${formatCount(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
     'stored results of one batch': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
   };
   for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);

@@ -194,6 +194,8 @@ export interface ErrorDetails {
   readonly key?: Uint8Array | undefined;
   /** The number of keys that a `deleteRange` is known to have deleted before it failed. */
   readonly deletedCount?: number | undefined;
+  /** The number of leading entries that a failed `putAll` has certainly stored. */
+  readonly storedCount?: number | undefined;
   /** The actual size in bytes, if a size limit was exceeded. */
   readonly bytes?: number | undefined;
   /** The limit in bytes, if a size limit was exceeded. */
@@ -235,6 +237,8 @@ export class EraftError extends Error {
   readonly bytesMax: number | undefined;
   /** The number of keys that a `deleteRange` is known to have deleted before it failed, if there are any. */
   readonly deletedCount: number | undefined;
+  /** The number of leading entries that a failed `putAll` has certainly stored. */
+  readonly storedCount: number | undefined;
   readonly #outcome: Outcome | undefined;
 
   /** Creates an error with the given code, for example to simulate a failure in your tests. */
@@ -248,6 +252,7 @@ export class EraftError extends Error {
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
     this.deletedCount = details.deletedCount;
+    this.storedCount = details.storedCount;
     const outcomeKind = ERRORS[code].outcome;
     this.#outcome = outcomeKind === 'varies' ? details.outcome : outcomeKind === 'none' ? undefined : outcomeKind;
     Object.defineProperty(this, BRAND, { value: true });

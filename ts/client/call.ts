@@ -4,6 +4,10 @@
 import type { Clock, Timer } from '../base/clock.js';
 import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import type { Channel, ChannelListener } from './channel.js';
+import { NEVER } from './queue-progress.js';
+
+/** If queuing or rerouting calls blocks the event loop for this long, their timeouts restart afterwards. */
+const BLOCKED_MS_MIN = 250;
 
 /** Runs callbacks at the end of a turn, so that all calls made during the turn are sent together. */
 export class Turn {
@@ -44,12 +48,25 @@ export class Turn {
   }
 }
 
+/** The queue or batch that currently holds a call. */
+export interface CallLocation {
+  /** The most recent error that kept the call from being sent or accepted. It explains a timeout. */
+  readonly lastError: EraftError | undefined;
+  /** Returns the time at which the queue last advanced for a call that was made in `turn`. */
+  advancedAt(turn: number): number;
+}
+
 /**
  * One API call. It is settled exactly once: by a response, its deadline, its abort signal or the closing of the client.
  */
 export abstract class Call {
   /** The time at which the call times out, on the clock of `PendingCalls`. It may be extended, but not shortened. */
   deadline: number;
+  /** The timeout that restarts whenever the call's queue advances. Undefined if the deadline is fixed. */
+  queueTimeoutMs: number | undefined;
+  /** The number of the turn in which the call was made. */
+  turn = 0;
+  location: CallLocation | undefined;
   isSettled = false;
   /** Links in the doubly linked list of pending calls. */
   previous: Call | undefined;
@@ -73,6 +90,17 @@ export abstract class Call {
    */
   abstract withdraw(): Outcome | undefined;
 
+  /** Brings `deadline` up to date. This happens on demand, so that a response need not visit every queued call. */
+  extendDeadline(): void {
+    if (this.queueTimeoutMs === undefined || this.location === undefined) return;
+    this.deadline = Math.max(this.deadline, this.location.advancedAt(this.turn) + this.queueTimeoutMs);
+  }
+
+  /** Like `extendDeadline`, but skips the lookup in the usual case that most of the timeout is left. */
+  extendDeadlineIfWaiting(now: number): void {
+    if (this.deadline - now < 0.8 * (this.queueTimeoutMs ?? 0)) this.extendDeadline();
+  }
+
   /** Creates the error with which the call is rejected at its deadline. */
   abstract timeoutError(outcome: Outcome | undefined): EraftError;
 
@@ -88,9 +116,13 @@ export function isAwaited(calls: readonly Call[]): boolean {
 }
 
 /** Returns the latest deadline among the pending calls, or 0 if none is pending. */
-export function latestDeadline(calls: readonly Call[]): number {
+export function latestDeadline(calls: readonly Call[], now: number): number {
   let deadline = 0;
-  for (const call of calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
+  for (const call of calls) {
+    if (call.isSettled) continue;
+    call.extendDeadlineIfWaiting(now);
+    if (call.deadline > deadline) deadline = call.deadline;
+  }
   return deadline;
 }
 
@@ -103,6 +135,7 @@ export class PendingCalls {
   #first: Call | undefined;
   #last: Call | undefined;
   #count = 0;
+  #turn = 0;
   /** The calls of one signal share a listener, because Node.js warns of a leak when a signal has more than ten. */
   readonly #signals = new Map<AbortSignal, { readonly calls: Set<Call>; readonly listener: () => void }>();
   #timer: Timer | undefined;
@@ -133,6 +166,7 @@ export class PendingCalls {
 
   /** Tracks a call until it is settled. The caller must check first that `signal` is not already aborted. */
   add(call: Call, signal: AbortSignal | undefined): void {
+    call.turn = this.#turn;
     call.previous = this.#last;
     if (this.#last === undefined) this.#first = call;
     else this.#last.next = call;
@@ -205,6 +239,43 @@ export class PendingCalls {
     while (this.#first !== undefined) this.cancel(this.#first, createError);
   }
 
+  /** The last time at which the timeout of a pending call started or restarted. Fixed deadlines are left out. */
+  get lastRestartAt(): number {
+    let latest = NEVER;
+    for (let call = this.#first; call !== undefined; call = call.next) {
+      call.extendDeadline();
+      if (call.queueTimeoutMs !== undefined) latest = Math.max(latest, call.deadline - call.queueTimeoutMs);
+    }
+    return latest;
+  }
+
+  /** Restarts the timeouts of this turn's calls if the turn was long, because none of them could be sent during it. */
+  restartAfterLongTurn(): void {
+    let now: number | undefined;
+    for (let call = this.#last; call?.turn === this.#turn; call = call.previous) {
+      if (call.queueTimeoutMs === undefined) continue;
+      const isLatest = now === undefined;
+      now ??= this.#clock.now();
+      const deadline = now + call.queueTimeoutMs;
+      // The calls of a turn share one reading of the clock, so the latest call shows how long the turn has lasted.
+      if (isLatest && deadline - call.deadline < BLOCKED_MS_MIN) return;
+      call.deadline = Math.max(call.deadline, deadline);
+    }
+  }
+
+  /**
+   * Runs `reroute`, which moves calls between queues and returns whether it moved any. That takes seconds for a million
+   * calls, during which no queue can advance, so the timeouts restart if it took long.
+   */
+  restartAfterLongReroute(reroute: () => boolean): void {
+    const startedAt = this.#clock.now();
+    if (!reroute()) return;
+    const now = this.#clock.now();
+    if (now - startedAt < BLOCKED_MS_MIN) return;
+    for (let call = this.#first; call !== undefined; call = call.next)
+      if (call.queueTimeoutMs !== undefined) call.deadline = Math.max(call.deadline, now + call.queueTimeoutMs);
+  }
+
   /** Calls `callback` once, as soon as no call is pending, which may be immediately. Replaces an earlier callback. */
   whenIdle(callback: () => void): void {
     this.#onIdle = callback;
@@ -216,6 +287,7 @@ export class PendingCalls {
    * usually starts in the same turn and can reuse it.
    */
   endTurn(): void {
+    this.#turn++;
     if (this.#count > 0 || this.#timer === undefined) return;
     this.#timer.cancel();
     this.#timer = undefined;
@@ -243,10 +315,12 @@ export class PendingCalls {
   #expireCalls(): void {
     this.#timer = undefined;
     this.#timerDeadline = Number.POSITIVE_INFINITY;
+    this.restartAfterLongTurn();
     const now = this.#clock.now();
     let earliest = Number.POSITIVE_INFINITY;
     const due: Call[] = [];
     for (let call = this.#first; call !== undefined; call = call.next) {
+      call.extendDeadlineIfWaiting(now);
       if (call.deadline <= now) due.push(call);
       else if (call.deadline < earliest) earliest = call.deadline;
     }
@@ -301,17 +375,23 @@ export class ClientLifecycle implements ChannelListener {
     this.#pending.cancelAll((outcome) => withOutcome(reason, outcome));
   }
 
-  close(timeoutMs: number): Promise<void> {
-    this.#closing ??= this.#close(timeoutMs);
+  /** @param waitsForQueues - Whether the timeout restarts when the queue of a pending call advances. */
+  close(timeoutMs: number, waitsForQueues: boolean): Promise<void> {
+    this.#closing ??= this.#close(timeoutMs, waitsForQueues);
     return this.#closing;
   }
 
   /** Waits up to `timeoutMs` for the pending calls, rejects those that remain, and closes the transport. */
-  async #close(timeoutMs: number): Promise<void> {
+  async #close(timeoutMs: number, waitsForQueues: boolean): Promise<void> {
     for (const hook of this.#closeHooks) hook();
     this.#closedReason ??= closedError();
     await new Promise<void>((resolve) => {
-      const timer = this.#keepAliveClock.after(timeoutMs, resolve);
+      const onTimeout = (): void => {
+        const remainingMs = this.#pending.lastRestartAt + timeoutMs - this.#keepAliveClock.now();
+        if (waitsForQueues && remainingMs > 0) timer = this.#keepAliveClock.after(Math.ceil(remainingMs), onTimeout);
+        else resolve();
+      };
+      let timer = this.#keepAliveClock.after(timeoutMs, onTimeout);
       this.#pending.whenIdle(() => {
         timer.cancel();
         resolve();

@@ -35,10 +35,10 @@ export interface ClientOptions {
   silenceMs?: number;
   /**
    * The maximum number of writes that may be queued for sending. A separate limit of the same size applies to the
-   * number of keys in queued reads. Further calls reject with `ERAFT_OVERLOADED`. Default: 131,072.
+   * number of keys in queued reads. Further calls reject with `ERAFT_OVERLOADED`. Default: no limit.
    */
   queueCommandsMax?: number;
-  /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: 64 MiB. */
+  /** The maximum size in bytes of the write queue, and likewise of the read queue. Default: no limit. */
   queueBytesMax?: number;
   /** A name for this client, which appears in the nodes' logs. */
   name?: string;
@@ -111,6 +111,7 @@ export class Client extends KeyValueClient {
       transport,
       // The class name that is reported in trace events.
       traceSource: 'Client',
+      waitsInQueue: true,
       timeoutMs: options.timeoutMs,
       queueCommandsMax: options.queueCommandsMax,
       queueBytesMax: options.queueBytesMax,

@@ -54,6 +54,12 @@ export interface KeyValueClientOptions {
   /** The timeout for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
+   * True if the calls come from the application, which decides how much memory they may use. The queues then have no
+   * default limits, and a call's timeout restarts while its queue advances. A listener, whose calls come from untrusted
+   * clients, must leave this false.
+   */
+  readonly waitsInQueue?: boolean;
+  /**
    * The maximum number of queued writes. The same limit applies separately to the keys of queued reads. Further calls
    * reject with ERAFT_OVERLOADED. Default: 131,072.
    */
@@ -67,6 +73,8 @@ export const CALL_DEFAULTS = {
   queueCommandsMax: 131_072,
   queueBytesMax: 64 * 1024 * 1024,
 } as const;
+
+const UNLIMITED_QUEUES = { queueCommandsMax: Number.POSITIVE_INFINITY, queueBytesMax: Number.POSITIVE_INFINITY };
 
 /** The limits that apply until the transport connects and reports those of the node. */
 const INITIAL_LIMITS: TransportLimits = {
@@ -152,7 +160,9 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
 /** Creates the client's components, each after those that it uses, and opens the channel. */
 function createComponents(options: KeyValueClientOptions) {
   const { traceSource, timeoutMs = CALL_DEFAULTS.timeoutMs, random = Math.random } = options;
-  const { queueCommandsMax = CALL_DEFAULTS.queueCommandsMax, queueBytesMax = CALL_DEFAULTS.queueBytesMax } = options;
+  const { waitsInQueue = false } = options;
+  const defaults = waitsInQueue ? UNLIMITED_QUEUES : CALL_DEFAULTS;
+  const { queueCommandsMax = defaults.queueCommandsMax, queueBytesMax = defaults.queueBytesMax } = options;
   const { keepAliveClock = systemClock({ keepAlive: true }), clock = systemClock({ keepAlive: false }) } = options;
   // Secrets and lock ids must not come from `Math.random`. Undefined selects the operating system's secure generator.
   const secretRandom = options.random;
@@ -168,7 +178,7 @@ function createComponents(options: KeyValueClientOptions) {
   const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
   const hasSeveralGroups = (): boolean => shardMap.onlyShard === undefined;
   const inflight = new InflightLimiter(framesMax, hasSeveralGroups);
-  const dependencies = new DependencyQueue(channel, backlog);
+  const dependencies = new DependencyQueue(channel, backlog, inflight.progress);
   const createWritePipeline = (shard: Shard, lane: Lane): WritePipeline => {
     const backoff = new Backoff(clock, random, { initialMs: 10, maxMs: 1_000 });
     return new WritePipeline(shard, lane, {
@@ -212,6 +222,7 @@ function createComponents(options: KeyValueClientOptions) {
     reads.flush();
   };
   turn.onEnd(() => {
+    if (waitsInQueue) pending.restartAfterLongTurn();
     channel.cork(flush);
     cachedReads?.endTurn();
     pending.endTurn();
@@ -230,6 +241,7 @@ function createComponents(options: KeyValueClientOptions) {
       lifecycle,
       turn,
       timeoutMs,
+      waitsInQueue,
       traceSource,
     },
     admin,

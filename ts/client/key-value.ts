@@ -87,6 +87,16 @@ export interface Entry<K, V> {
   readonly ttlMs?: number;
 }
 
+/** A key and value for {@link KeyValue.putAll}. */
+export interface PutEntry<K = Bytes, V = Bytes> {
+  /** The key to write. */
+  readonly key: K;
+  /** The value to store. */
+  readonly value: V;
+  /** The time to live in milliseconds, at least 1. Default: the key is permanent. */
+  readonly ttlMs?: number | undefined;
+}
+
 /** Options that most calls accept. */
 export interface CallOptions {
   /**
@@ -94,7 +104,10 @@ export interface CallOptions {
    * error's `outcome` says whether it may have been applied.
    */
   signal?: AbortSignal | undefined;
-  /** The timeout in milliseconds, from 1 to 2^31 - 1. Default: the `timeoutMs` of the store or client, or 5,000. */
+  /**
+   * The timeout in milliseconds, from 1 to 2^31 - 1. For writes and for reads by key, it restarts while the calls ahead
+   * in the queue complete; use `signal` for a hard limit. Default: the `timeoutMs` of the store or client, or 5,000.
+   */
   timeoutMs?: number | undefined;
 }
 
@@ -562,6 +575,23 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   put(key: Input<K>, value: Input<V>, options?: WriteOptions & TtlOptions): Promise<WriteResult<T>>;
   /**
+   * Stores any number of entries in bounded memory. Reading from `entries` pauses while 16,384 entries or 16 MiB are
+   * unconfirmed. The load is not atomic. If a key occurs twice, the later entry wins.
+   *
+   * @param entries - An array, generator, stream or scan. It is closed after the first failure.
+   * @param options.timeoutMs - Applies to each entry, not to the whole load.
+   * @returns The number of entries.
+   * @throws {@link EraftError} If any entry may have been stored, the error's `outcome` is `'unknown'`, `storedCount`
+   *   is the number of leading entries that are certainly stored, and `cause` is the failure of the next one. Otherwise
+   *   the error is that of `put` or of `entries`.
+   * @example
+   * const { count } = await kv.putAll([{ key: 'a', value: '1' }, { key: 'b', value: '2', ttlMs: 60_000 }]);
+   */
+  putAll(
+    entries: Iterable<PutEntry<Input<K>, Input<V>>> | AsyncIterable<PutEntry<Input<K>, Input<V>>>,
+    options?: CallOptions,
+  ): Promise<{ count: number }>;
+  /**
    * Sets or removes the time to live of `key`, without changing its value or revision.
    *
    * @param ttlMs - Milliseconds from now, at least 1; or `null` to make the key permanent.
@@ -755,7 +785,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * `ERAFT_CLOSED`. Idempotent.
    *
    * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
-   *   reject with `ERAFT_CLOSED`. Default: the `timeoutMs` of the store or client, or 5,000.
+   *   reject with `ERAFT_CLOSED`. Default: until no queue has advanced for the `timeoutMs` of the store or client.
    * @example
    * await kv.close({ timeoutMs: 1_000 });
    */

@@ -4,8 +4,9 @@
 import type { Backoff } from '../base/backoff.js';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
-import type { Turn } from './call.js';
+import type { Call, Turn } from './call.js';
 import { type Channel, type ChannelListener, isNodeFailure } from './channel.js';
+import { QueueProgress } from './queue-progress.js';
 import type { Shard } from './shard-map.js';
 
 /**
@@ -52,6 +53,8 @@ const LANE_COUNT = Object.keys(LANE).length;
 export class InflightLimiter {
   frames = 0;
   bytes = 0;
+  /** The responses of all groups. */
+  readonly progress = new QueueProgress();
   readonly #framesMax: () => number;
   readonly #hasSeveralGroups: () => boolean;
 
@@ -92,6 +95,8 @@ export abstract class Pipeline {
   #inflightBytes = 0;
   /** When the current wait for progress began. Infinity if no call has arrived since the last progress. */
   #waitingSince = Number.POSITIVE_INFINITY;
+  /** Since when the group has served none of the requests sent to it. Infinity if it has served them all. */
+  #unansweredSince = Number.POSITIVE_INFINITY;
   #lastError: EraftError | undefined;
 
   constructor(group: number, lane: Lane, channel: Channel, turn: Turn, limiter: InflightLimiter, backoff: Backoff) {
@@ -135,8 +140,25 @@ export abstract class Pipeline {
   }
 
   /** Records that the group has completed a batch. */
-  protected recordProgress(): void {
+  protected recordProgress(calls: readonly Call[]): void {
     this.#waitingSince = Number.POSITIVE_INFINITY;
+    const turn = calls[0]?.turn ?? 0;
+    const now = this.turn.now();
+    this.recordAnswer(now);
+    this.#limiter.progress.record(turn, now);
+  }
+
+  /**
+   * Returns the time at which the queue last advanced for a call of `turn`. All groups share the connection, so the
+   * responses of the others count too, but only up to the time at which this group stopped serving requests.
+   */
+  advancedAt(turn: number): number {
+    return Math.min(this.#limiter.progress.advancedAt(turn), this.#unansweredSince);
+  }
+
+  /** Records that the group has served a request, which is no longer counted as in flight. */
+  protected recordAnswer(now: number): void {
+    this.#unansweredSince = this.#inflightFrames > 0 ? now : Number.POSITIVE_INFINITY;
   }
 
   protected get isPaused(): boolean {
@@ -161,6 +183,7 @@ export abstract class Pipeline {
 
   /** Adds a frame of `bytes` to those in flight, or subtracts one. */
   protected countInflight(sign: 1 | -1, bytes: number): void {
+    if (sign > 0 && this.#unansweredSince === Number.POSITIVE_INFINITY) this.#unansweredSince = this.turn.now();
     this.#inflightFrames += sign;
     this.#inflightBytes += sign * bytes;
     this.#limiter.frames += sign;

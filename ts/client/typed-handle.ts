@@ -26,6 +26,7 @@ import type {
   Lock,
   LockOptions,
   Operation,
+  PutEntry,
   ReadOptions,
   Scan,
   ScanOptions,
@@ -60,6 +61,7 @@ import {
   validateTtl,
   validateWriteOptions,
 } from './options.js';
+import { putAll } from './put-all.js';
 import { validateDeleteRange } from './range.js';
 import type { CachedReads } from './reads/cached-reads.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
@@ -100,6 +102,8 @@ export interface KeyValueServices {
   readonly lifecycle: ClientLifecycle;
   readonly turn: Turn;
   readonly timeoutMs: number;
+  /** See `KeyValueClientOptions.waitsInQueue`. */
+  readonly waitsInQueue: boolean;
   readonly traceSource: TraceSource;
 }
 
@@ -216,6 +220,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     // Even a stale read (one that any replica may serve) must see all of its keys at one point in time.
     const pointInTimeFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : pointInTimeFlag;
+    call.queueTimeoutMs = this.#queueTimeoutMs(options);
     this.#services.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 
@@ -276,6 +281,24 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       validateWriteOptions('touch', options);
       const commands = [createCommand(COMMAND.touch, storedKey, NO_BYTES, ttlMs ?? NO_TTL)];
       this.#write(resolve, reject, TOUCH_DECODER, NO_RESULT_KEYS, commands, options);
+    });
+  }
+
+  putAll(
+    entries: Iterable<PutEntry<Input<K>, Input<V>>> | AsyncIterable<PutEntry<Input<K>, Input<V>>>,
+    options?: CallOptions,
+  ): Promise<{ count: number }> {
+    return traced(this.#services.traceSource, 'putAll', undefined, async () => {
+      validateOptionNames('putAll', options, CALL_OPTION_NAMES);
+      this.#assertOpenAndGetDeadline(options);
+      const submit = (entry: PutEntry<Input<K>, Input<V>>, resolve: Resolve, reject: Reject): number => {
+        const key = this.#codec.encodeKey(entry.key);
+        const value = this.#codec.encodeValue(entry.value);
+        const commands = [createCommand(COMMAND.put, key, value, validateTtl(entry))];
+        this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, commands, options);
+        return Buffer.byteLength(key) + Buffer.byteLength(value);
+      };
+      return await putAll(entries, submit, this.#getSignalOrThrowIfAborted(options));
     });
   }
 
@@ -391,6 +414,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const signal = this.#getSignalOrThrowIfAborted(options);
     const deadline = this.#assertOpenAndGetDeadline(options);
     const call = new WriteCall(deadline, resolve, reject, decoder, this.#codec, resultKeys);
+    call.queueTimeoutMs = this.#queueTimeoutMs(options);
     this.#services.writes.submit(call, commands, signal);
   }
 
@@ -404,6 +428,10 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   #assertOpenAndGetDeadline(options: CallOptions | undefined): number {
     this.#services.lifecycle.assertOpen();
     return this.#services.turn.now() + validateTimeout(options?.timeoutMs, this.#services.timeoutMs);
+  }
+
+  #queueTimeoutMs(options: CallOptions | undefined): number | undefined {
+    return this.#services.waitsInQueue ? (options?.timeoutMs ?? this.#services.timeoutMs) : undefined;
   }
 
   // Locks, status and closing.
@@ -458,7 +486,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
     if (this.#root !== undefined) return await this.#root.close(options);
     assertOptionsObject(options);
-    await this.#services.lifecycle.close(validateTimeout(options?.timeoutMs, this.#services.timeoutMs));
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#services.timeoutMs);
+    await this.#services.lifecycle.close(timeoutMs, /* waitsForQueues */ options?.timeoutMs === undefined);
   }
 
   /** Calls `close` at the end of an `await using` block. */

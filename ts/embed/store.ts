@@ -106,7 +106,7 @@ export class Store extends KeyValueClient {
     const { transport, events } = host;
     // A synchronous read from the node's memory. Null is a miss, after which the client sends an ordinary request.
     const readCached: ReadCached = (key, isLinearizable) => host.tryRead(key, isLinearizable);
-    super({ transport, readCached, traceSource: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    super({ transport, readCached, traceSource: 'Store', waitsInQueue: true, timeoutMs });
     this.#host = host;
     // While this node is removed from the cluster, `leader` events have `removed` set and name any remaining member.
     // Pass on only the first of these.

@@ -121,8 +121,14 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
 
   async 'docs/how-to/develop/read-and-write.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
-    const calls = ['kv.append', 'Promise.all', 'getMany', 'minRevision', '.pages()', '.page()', 'deleteRange'].map(takeSnippet);
-    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /Ada.*dark\nuser\/1 .*\n1\n.*tmp\/c.*deleted 3/s);
+    const calls = ['kv.append', 'Promise.all', 'getMany', 'minRevision', '.pages()', '.page()', 'deleteRange'].map(
+      takeSnippet,
+    );
+    await machine1.run(
+      sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls),
+      /Ada.*dark\nuser\/1 .*\n1\n.*tmp\/c.*deleted 3/s,
+    );
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('putAll')), /count: 50000/);
   },
 
   async 'docs/how-to/develop/transactions.md'(sandbox, takeSnippet) {

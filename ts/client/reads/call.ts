@@ -6,12 +6,6 @@ import { isNodeFailure } from '../channel.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 
-
-/** The queue or batch that currently holds a read. Its last error explains a timeout. */
-export interface ReadLocation {
-  readonly lastError: EraftError | undefined;
-}
-
 /**
  * What a read returns: 'value' for get, 'entry' for getEntry, 'entries' for getMany, and 'existence' for has. An
  * *entry* is a key with its value and revision.
@@ -26,7 +20,6 @@ export class ReadCall extends Call {
   readonly keys: readonly RetainedBytes[];
   /** The number of keys that the call occupies in its batch. */
   readonly keyCount: number;
-  location: ReadLocation | undefined;
 
   constructor(
     deadline: number,

@@ -11,15 +11,16 @@ import { KiB, LIMITS } from '../../base/limits.js';
 import { toHex } from '../../proto/cross-shard-snapshot.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
-import type { PendingCalls, Turn } from '../call.js';
+import type { CallLocation, PendingCalls, Turn } from '../call.js';
 import type { Channel } from '../channel.js';
 import { createEntry } from '../entry.js';
 import type { PipelinePool } from '../pipeline.js';
+import { NEVER } from '../queue-progress.js';
 import type { Range } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import { batchTooLarge } from '../size-errors.js';
-import { isRetryableRead, ReadCall, type ReadLocation } from './call.js';
+import { isRetryableRead, ReadCall } from './call.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { type ReadBacklog, type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
 
@@ -36,6 +37,8 @@ const LATER_ROUND_PARAMS: ReadParams = {
 };
 /** A call tries a snapshot each time that this many more comparisons of two rounds have failed. */
 const COMPARISONS_MAX = 3;
+/** Only this many rounds may restart a call's timeout. Otherwise each round would count as progress for the next. */
+const QUEUED_ROUNDS_MAX = 3;
 /** Once a call has run for this long, it falls back to a snapshot after any failed comparison. */
 const COMPARING_MS_MAX = 200;
 /**
@@ -98,14 +101,15 @@ export class ShardReadCall extends ReadCall {
   }
 }
 
-/** One getMany call. As its `ReadLocation`, it supplies the `lastError` that explains a timeout. */
-class CrossShardRead implements ReadLocation {
+/** One getMany call. As its `CallLocation`, it supplies the `lastError` that explains a timeout. */
+class CrossShardRead implements CallLocation {
   readonly call: ReadCall;
   readonly keys: readonly Uint8Array[];
   /** The error of the last failed attempt to open a cross-shard snapshot. */
   snapshotError: EraftError | undefined;
   /** The reads of the current round, one per shard. */
   shardCalls: ShardReadCall[] = [];
+  roundCount = 0;
 
   constructor(call: ReadCall, keys: readonly Bytes[]) {
     this.call = call;
@@ -115,6 +119,18 @@ class CrossShardRead implements ReadLocation {
 
   get lastError(): EraftError | undefined {
     return this.shardCalls.find(({ isSettled }) => !isSettled)?.location?.lastError ?? this.snapshotError;
+  }
+
+  /** The call waits for as long as all reads of its current round do. */
+  advancedAt(): number {
+    const waiting = this.shardCalls.filter(({ isSettled }) => !isSettled);
+    if (waiting.length === 0) return NEVER;
+    for (const shardCall of waiting) shardCall.extendDeadline();
+    return Math.min(
+      ...waiting.map(({ deadline, queueTimeoutMs }) =>
+        queueTimeoutMs === undefined ? NEVER : deadline - queueTimeoutMs,
+      ),
+    );
   }
 }
 
@@ -233,6 +249,7 @@ export class CrossShardReads {
     };
     const shardCalls: ShardReadCall[] = [];
     read.shardCalls = shardCalls;
+    const queueTimeoutMs = ++read.roundCount <= QUEUED_ROUNDS_MAX ? read.call.queueTimeoutMs : undefined;
     return new Promise((resolve, reject) => {
       let remaining = keysByGroup.size;
       const fail = (error: unknown): void => {
@@ -250,6 +267,7 @@ export class CrossShardReads {
       try {
         for (const { shard, keyIndexes, keys } of keysByGroup.values()) {
           const shardCall = new ShardReadCall(read.call, keyIndexes, result, onShardDone, fail);
+          shardCall.queueTimeoutMs = queueTimeoutMs;
           this.#pipelines.getOrCreate(shard).submit(shard, shardCall, keys, params, read.call.signal);
           shardCalls.push(shardCall);
         }
@@ -260,7 +278,7 @@ export class CrossShardReads {
   }
 
   /** Resolves the call with the result of a round. @throws ERAFT_DECODE_FAILED */
-  #complete(call: ReadCall, values, versions : RoundResult): void {
+  #complete(call: ReadCall, values, versions: RoundResult): void {
     const entries = call.keys.map((key, i) => {
       const value = values[i];
       return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i]));

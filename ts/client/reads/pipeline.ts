@@ -13,12 +13,12 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
 import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
-import { isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
+import { type CallLocation, isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
 import type { Channel, ResponseHandler } from '../channel.js';
 import { type InflightLimiter, LANE, Pipeline } from '../pipeline.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { batchTooLarge, keyEmpty, keyTooLarge } from '../size-errors.js';
-import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
+import { isRetryableRead, type ReadCall } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
 export interface ReadParams {
@@ -111,7 +111,7 @@ class ReadBatch implements ResponseHandler {
 
 const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 
-export class ReadPipeline extends Pipeline implements ReadLocation {
+export class ReadPipeline extends Pipeline implements CallLocation {
   readonly #pending: PendingCalls;
   readonly #shardMap: ClientShardMap;
   readonly #backlog: ReadBacklog;
@@ -179,6 +179,11 @@ export class ReadPipeline extends Pipeline implements ReadLocation {
   }
 
   #startBatch(shard: Shard, params: ReadParams): OpenBatch {
+    // Nothing is sent during an outage, so the reads that time out would otherwise accumulate.
+    for (let first = this.#openBatches[0]; first && !isAwaited(first.calls); first = this.#openBatches[0]) {
+      this.#openBatches.shift();
+      this.#seal(first);
+    }
     const openBatch = { shard, params, scratch: this.#backlog.scratchPool.acquire(), calls: [] };
     this.#openBatches.push(openBatch);
     return openBatch;
@@ -249,8 +254,9 @@ export class ReadPipeline extends Pipeline implements ReadLocation {
 
   #send(batch: ReadBatch): void {
     batch.isInFlight = true;
-    const deadline = latestDeadline(batch.calls);
-    this.channel.send(batch.frame, FRAME.read, this.group, deadline - this.turn.now(), batch, batch.shard.neighbor);
+    const now = this.turn.now();
+    const deadline = latestDeadline(batch.calls, now);
+    this.channel.send(batch.frame, FRAME.read, this.group, deadline - now, batch, batch.shard.neighbor);
   }
 
   onBatchResponse(batch: ReadBatch, body: Uint8Array): void {
@@ -260,7 +266,7 @@ export class ReadPipeline extends Pipeline implements ReadLocation {
     if (entries.count !== keyCount) throw malformed(`${entries.count} entries for ${keyCount} keys`);
     this.#removeBatch(batch);
     this.lastError = undefined;
-    this.recordProgress();
+    this.recordProgress(batch.calls);
     // Resetting the backoff also cancels its pending retry, so in that case a flush is scheduled below.
     const wasBackingOff = this.isPaused;
     this.resetBackoff();
@@ -324,6 +330,7 @@ export class ReadPipeline extends Pipeline implements ReadLocation {
     batch.isInFlight = false;
     if (error.code === 'ERAFT_WRONG_SHARD') {
       this.#removeBatch(batch);
+      this.recordAnswer(this.turn.now());
       this.#backlog.misrouted.add({ shard: batch.shard, reads: unbatchReads(batch) });
       if (this.#shardMap.isCurrent(batch.shard)) this.#shardMap.markStale(batch.shard);
       this.turn.scheduleEnd();

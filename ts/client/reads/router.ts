@@ -47,14 +47,21 @@ export class ReadRouter {
 
   /** Reroutes the reads whose stale route has been replaced, and sends the queued ones. Called at the end of a turn. */
   flush(): void {
+    if (this.#backlog.misrouted.size > 0) this.#pending.restartAfterLongReroute(() => this.#rerouteMisrouted());
+    this.#crossShard.flush();
+    this.#pipelines.flush();
+  }
+
+  /** Returns true if any reads were rerouted. */
+  #rerouteMisrouted(): boolean {
     const { misrouted } = this.#backlog;
+    const countBefore = misrouted.size;
     for (const batch of misrouted) {
       if (this.#shardMap.isCurrent(batch.shard) && batch.reads.some(({ call }) => !call.isSettled)) continue;
       misrouted.delete(batch);
       for (const read of batch.reads) this.#reroute(read);
     }
-    this.#crossShard.flush();
-    this.#pipelines.flush();
+    return misrouted.size < countBefore;
   }
 
   /** Returns the shard that has all of the keys, or undefined if they span several shards. */

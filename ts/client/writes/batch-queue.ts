@@ -18,11 +18,14 @@ import {
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BufferPool } from '../../proto/growable-buffers.js';
-import { isAwaited } from '../call.js';
+import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import { batchTooLarge, keyEmpty, keyTooLarge, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
+
+/** The `queuePosition` of a batch of lock renewals, which is ahead of all others. */
+const RENEWAL_POSITION = -1;
 
 /** A write that was taken out of its batch, so that its destination shard can be chosen again. */
 export interface UnbatchedWrite {
@@ -64,7 +67,11 @@ export class QueuedBatch implements WriteLocation {
   }
 
   get lastError(): EraftError | undefined {
-    return this.#queue.lastError();
+    return this.#queue.owner.lastError;
+  }
+
+  advancedAt(turn: number): number {
+    return this.#queue.owner.advancedAt(turn);
   }
 
   /**
@@ -157,13 +164,13 @@ export class WriteQueue {
   readonly #backlog: WriteBacklog;
   #nextQueuePosition = 0;
   #pendingCallCount = 0;
-  /** Returns the most recent error that prevented sending. */
-  readonly lastError: () => EraftError | undefined;
+  /** Reports the errors and the progress of sending. */
+  readonly owner: CallLocation;
 
-  constructor(channel: Channel, backlog: WriteBacklog, lastError: () => EraftError | undefined) {
+  constructor(channel: Channel, backlog: WriteBacklog, owner: CallLocation) {
     this.#channel = channel;
     this.#backlog = backlog;
-    this.lastError = lastError;
+    this.owner = owner;
   }
 
   get batches(): readonly QueuedBatch[] {
@@ -177,12 +184,15 @@ export class WriteQueue {
   enqueue(call: WriteCall, commands: readonly Command[]): void {
     if (commands.length > this.#batchCommandsMax())
       throw batchTooLarge(commands.length, this.#batchCommandsMax(), 'commands');
-    let batch = this.#currentBatch();
+    // SAFETY: a lock renewal overtakes a backlog, behind which the lock would expire. It is sent only after the grant,
+    // changes no value, and has no effect unless its request still holds the lock, so no write depends on its order.
+    const isUrgent = this.#batches.length > 1 && commands[0]?.kind === COMMAND.renew;
+    let batch = this.#currentBatch(isUrgent);
     if (!this.#tryEncode(batch, call, commands)) {
       // `#tryEncode` has stored the encoded size in `call`. If that is within the limit, the call fits a new batch.
       const bytes = EMPTY_BATCH_BYTES + encodedBytes(call);
       if (bytes > LIMITS.batchBytesMax) throw batchTooLarge(bytes, LIMITS.batchBytesMax, 'bytes');
-      batch = this.#startBatch();
+      batch = this.#startBatch(isUrgent);
       this.#tryEncode(batch, call, commands);
     }
     batch.calls.push(call);
@@ -239,15 +249,18 @@ export class WriteQueue {
   }
 
   /** Returns the batch that accepts new calls, and starts one if necessary. */
-  #currentBatch(): QueuedBatch {
-    const last = this.#batches.at(-1);
-    return last?.scratch === undefined ? this.#startBatch() : last;
+  #currentBatch(isUrgent: boolean): QueuedBatch {
+    const batch = this.#batches.at(isUrgent ? 0 : -1);
+    const acceptsCall = batch?.scratch !== undefined && (batch.queuePosition === RENEWAL_POSITION) === isUrgent;
+    return acceptsCall ? batch : this.#startBatch(isUrgent);
   }
 
-  /** Starts a new batch, which receives all following calls. */
-  #startBatch(): QueuedBatch {
-    const batch = new QueuedBatch(this, this.#nextQueuePosition++, this.#backlog.scratchPool.acquire());
-    this.#batches.push(batch);
+  /** Starts a new batch, which receives all following calls of the same urgency. */
+  #startBatch(isUrgent: boolean): QueuedBatch {
+    const position = isUrgent ? RENEWAL_POSITION : this.#nextQueuePosition++;
+    const batch = new QueuedBatch(this, position, this.#backlog.scratchPool.acquire());
+    if (isUrgent) this.#batches.unshift(batch);
+    else this.#batches.push(batch);
     return batch;
   }
 

@@ -5,7 +5,7 @@
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
-import { Call, type PendingCalls } from '../call.js';
+import { Call, type CallLocation, type PendingCalls } from '../call.js';
 import { createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 import type { Entry, OperationResult, SwapResult, TransactionResult, WriteResult } from '../key-value.js';
@@ -13,13 +13,11 @@ import type { Command } from '../options.js';
 import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
-export interface WriteLocation {
+export interface WriteLocation extends CallLocation {
   /** Removes a call that timed out or was aborted. Returns 'not-applied', or 'unknown' if it may still be applied. */
   withdraw(call: WriteCall): Outcome;
   /** True if the writes here may still be applied, even if their calls have already been rejected. */
   readonly mayStillApply?: boolean;
-  /** The most recent error that kept the write from being sent or accepted. */
-  readonly lastError: EraftError | undefined;
 }
 
 /** Decodes the result of one kind of write. */
@@ -40,7 +38,7 @@ export class WriteCall extends Call {
   /** The stored keys of the returned entries: the written key, or for a transaction the keys of its conditions. */
   readonly keys: readonly RetainedBytes[];
   readonly codec: EntryCodec<unknown, unknown>;
-  location: WriteLocation | undefined;
+  declare location: WriteLocation | undefined;
   /** A sequence number that gives the order in which writes were called. */
   order = 0;
   /**

@@ -22,6 +22,7 @@ import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import type { Lane } from '../pipeline.js';
+import type { QueueProgress } from '../queue-progress.js';
 import { EMPTY_RANGE, overlaps, type Range, RangeSet } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
@@ -109,6 +110,7 @@ interface DeletionBarrier {
 export class DependencyQueue implements WriteLocation {
   readonly #channel: Channel;
   readonly #backlog: WriteBacklog;
+  readonly #progress: QueueProgress;
   /** The waiting writes, in call order. They count towards the backlog. */
   #waiting = new Map<WriteCall, readonly Command[]>();
   readonly #waitingKeyHashes = new Set<number>();
@@ -128,7 +130,8 @@ export class DependencyQueue implements WriteLocation {
   /** True if the next `release` may find a waiting write that can be routed. */
   #mayRelease = false;
 
-  constructor(channel: Channel, backlog: WriteBacklog) {
+  constructor(channel: Channel, backlog: WriteBacklog, progress: QueueProgress) {
+    this.#progress = progress;
     this.#channel = channel;
     this.#backlog = backlog;
   }
@@ -286,7 +289,7 @@ export class DependencyQueue implements WriteLocation {
    * @throws EraftError if it exceeds a size limit.
    */
   add(call: WriteCall, commands: readonly Command[]): void {
-    const queue = new WriteQueue(this.#channel, this.#backlog, /* lastError */ () => undefined);
+    const queue = new WriteQueue(this.#channel, this.#backlog, this);
     queue.enqueue(call, commands);
     for (const write of queue.drain()) this.#insert(write);
   }
@@ -372,6 +375,15 @@ export class DependencyQueue implements WriteLocation {
     return 'not-applied';
   }
 
+  get waitingCount(): number {
+    return this.#waiting.size;
+  }
+
+  /** A waiting write may depend on earlier writes to any shard, through the transactions between them. */
+  advancedAt(turn: number): number {
+    return this.#progress.advancedAt(turn);
+  }
+
   /** The cause to report if a waiting call times out. */
   get lastError(): EraftError | undefined {
     const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
@@ -385,8 +397,9 @@ function touches({ kind, key, value }: Command, ranges: RangeSet): boolean {
 }
 
 /** Sets or clears the cross-shard flag of the first command. */
-export function withCrossShardFlag<C extends Command>(commands: readonly C[], isCrossShard: boolean): C[] {
+export function withCrossShardFlag<C extends Command>(commands: readonly C[], isCrossShard: boolean): readonly C[] {
   const flag = isCrossShard ? COMMAND_FLAG.crossShard : 0;
+  if (((commands[0]?.flags ?? 0) & COMMAND_FLAG.crossShard) === flag) return commands;
   return commands.map((command, i) =>
     i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },
   );

@@ -103,7 +103,7 @@ export class WritePipeline extends Pipeline {
     this.#dependencies = options.dependencies;
     this.#secretRandom = options.secretRandom;
     this.#timeoutMs = options.timeoutMs;
-    this.#queue = new WriteQueue(options.channel, options.backlog, () => this.lastError);
+    this.#queue = new WriteQueue(options.channel, options.backlog, this);
   }
 
   /**
@@ -197,9 +197,9 @@ export class WritePipeline extends Pipeline {
   #send(batch: SessionBatch): void {
     batch.markSent(this.turn.now());
     this.countInflight(1, batch.frame.length);
-    const deadline = latestDeadline(batch.contents.calls);
+    const deadline = latestDeadline(batch.contents.calls, batch.sentAt);
     // The deadline is 0 if no caller is waiting any more.
-    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - this.turn.now();
+    const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - batch.sentAt;
     // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
     this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
@@ -238,7 +238,7 @@ export class WritePipeline extends Pipeline {
   }
 
   #onApplied(batch: SessionBatch, result: ResultReader): void {
-    this.recordProgress();
+    this.recordProgress(batch.contents.calls);
     this.#sessions.removeBatch(batch);
     if (result.status === BATCH_STATUS.resultsDiscarded)
       settleWithoutStoredResults(batch.contents.calls, result, this.#pending);
@@ -272,13 +272,17 @@ export class WritePipeline extends Pipeline {
    * response.
    */
   #onStaleRoute(batch: SessionBatch): void {
-    this.#returnMisrouted(batch.shard, this.#takeWritesFrom(batch));
+    this.#returnMisrouted(batch.shard, () => this.#takeWritesFrom(batch));
   }
 
   /** Gives up writes because `shard` has split. None of them was or will be applied in this group. */
-  #returnMisrouted(shard: Shard, writes: readonly UnbatchedWrite[]): void {
+  #returnMisrouted(shard: Shard, takeWrites: () => readonly UnbatchedWrite[]): void {
     this.#dependencies.addSplitBarrier(this);
-    this.#dependencies.addReturned(writes);
+    this.#pending.restartAfterLongReroute(() => {
+      const writes = takeWrites();
+      this.#dependencies.addReturned(writes);
+      return writes.length > 0;
+    });
     this.#shardMap.markStale(shard);
     this.turn.scheduleEnd();
   }
@@ -481,9 +485,10 @@ export class WritePipeline extends Pipeline {
   #onRegistered(shard: Shard, result: WriteSession | EraftError | 'wrong-shard' | 'lost'): void {
     this.#isRegistering = false;
     this.countInflight(-1, 0);
-    if (result === 'wrong-shard') this.#returnMisrouted(shard, this.#queue.drain());
+    if (result === 'wrong-shard') this.#returnMisrouted(shard, () => this.#queue.drain());
     else if (result instanceof WriteSession) {
       this.#sessions.current = result;
+      this.recordAnswer(this.turn.now());
       this.#onProgress();
     } else if (result !== 'lost') {
       this.lastError = result;
@@ -602,6 +607,10 @@ class SessionBatch implements ResponseHandler, WriteLocation {
 
   get lastError(): EraftError | undefined {
     return this.#pipeline.lastError;
+  }
+
+  advancedAt(turn: number): number {
+    return this.#pipeline.advancedAt(turn);
   }
 
   withdraw(call: WriteCall): Outcome {

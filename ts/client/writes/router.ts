@@ -86,7 +86,7 @@ export class WriteRouter {
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
     this.#backlog.assertNotFull();
-    if (this.#dependencies.isOutdated) this.#dependencies.release(this.#tryRouteWaiting);
+    if (this.#dependencies.isOutdated) this.#releaseWaiting();
     call.order = ++this.#lastOrder;
     // 2. Encode it into the open batch of a pipeline, or leave it in the dependency queue until `flush` can do so.
     const isQueueHalfFull = this.#shardMap.onlyShard === undefined && this.#backlog.isHalfFull;
@@ -106,8 +106,18 @@ export class WriteRouter {
   /** Sends the queued writes. Called at the end of an event-loop turn. */
   flush(): void {
     if (this.#earliestPlainOrder.size > 0) this.#earliestPlainOrder.clear();
-    this.#dependencies.release(this.#tryRouteWaiting);
+    this.#releaseWaiting();
     this.#pipelines.flush();
+  }
+
+  #releaseWaiting(): void {
+    const { waitingCount } = this.#dependencies;
+    if (waitingCount === 0) this.#dependencies.release(this.#tryRouteWaiting);
+    else
+      this.#pending.restartAfterLongReroute(() => {
+        this.#dependencies.release(this.#tryRouteWaiting);
+        return this.#dependencies.waitingCount < waitingCount;
+      });
   }
 
   /** Returns the shard of a write that can depend only on writes in that shard's plain pipeline. */
@@ -208,6 +218,7 @@ export class WriteRouter {
   }
 
   readonly #tryRouteWaiting = (call: WriteCall, commands: readonly Command[]): boolean => {
+    call.extendDeadline(); // The pipeline does not know how the dependency queue has advanced.
     try {
       return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);
     } catch (error) {

@@ -1,0 +1,137 @@
+// Implements `KeyValue.putAll`: reads entries from an iterable only as fast as the cluster stores them.
+import { ERRORS, EraftError } from '../base/errors.js';
+import { MiB } from '../base/limits.js';
+import { onAbort } from './abort.js';
+import { abortError } from './call.js';
+import { validateOptionNames } from './options.js';
+
+/** Reading pauses when the unconfirmed entries reach either limit, and resumes at half of both. */
+export const PUT_ALL_WINDOW = { entries: 16_384, bytes: 16 * MiB } as const;
+
+/** `revision` is ignored. It is accepted so that the entries of a scan can be passed unchanged. */
+const ENTRY_FIELDS = ['key', 'value', 'ttlMs', 'revision'];
+
+/** Starts one put and returns its size in bytes. It either throws, or calls one of the callbacks later. */
+type SubmitPut<E> = (entry: E, onStored: () => void, onFailed: (error: unknown) => void) => number;
+
+export async function putAll<E extends object>(
+  entries: Iterable<E> | AsyncIterable<E>,
+  submit: SubmitPut<E>,
+  signal: AbortSignal | undefined,
+): Promise<{ count: number }> {
+  if (
+    typeof entries !== 'object' ||
+    entries === null ||
+    !(Symbol.iterator in entries || Symbol.asyncIterator in entries)
+  )
+    throw new TypeError('entries must be an iterable or async iterable of { key, value }');
+  return { count: await new BulkLoad(submit).run(entries, signal) };
+}
+
+class BulkLoad<E extends object> {
+  readonly #submit: SubmitPut<E>;
+  #submittedCount = 0;
+  #notAppliedCount = 0;
+  #pendingCount = 0;
+  #pendingBytes = 0;
+  #isExhausted = false;
+  /** The failure with the lowest index. Once nothing is pending, all entries before it are stored. */
+  #failure: { readonly index: number; readonly error: unknown } | undefined;
+  #resumeReading: (() => void) | undefined;
+  #onFinished: (() => void) | undefined;
+
+  constructor(submit: SubmitPut<E>) {
+    this.#submit = submit;
+  }
+
+  async run(entries: Iterable<E> | AsyncIterable<E>, signal: AbortSignal | undefined): Promise<number> {
+    const stop = (error: unknown): void => this.#fail(this.#submittedCount, error);
+    const removeAbortListener = onAbort(signal, () => signal && stop(abortError(signal, 'not-applied')));
+    // Reading is not awaited, because an idle source must not delay the report of a failure.
+    await new Promise<void>((resolve) => {
+      this.#onFinished = resolve;
+      this.#read(entries).catch(stop);
+    });
+    removeAbortListener();
+    if (this.#failure === undefined) return this.#submittedCount;
+    const { error, index } = this.#failure;
+    throw this.#notAppliedCount === this.#submittedCount ? unchangedError(error) : partialLoadError(error, index);
+  }
+
+  async #read(entries: Iterable<E> | AsyncIterable<E>): Promise<void> {
+    // A synchronous source has its own loop, because `for await` would create promises for each entry.
+    if (Symbol.asyncIterator in entries) {
+      for await (const entry of entries) if (!this.#put(entry) && !(await this.#waitForCapacity())) return;
+    } else {
+      for (const entry of entries) if (!this.#put(entry) && !(await this.#waitForCapacity())) return;
+    }
+    this.#isExhausted = true;
+    this.#notify();
+  }
+
+  /** Submits an entry unless the load has failed. Returns true if the next one may be read at once. */
+  #put(entry: E): boolean {
+    if (this.#failure !== undefined) return false;
+    if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
+      throw new TypeError('an entry must be an object: { key, value }');
+    validateOptionNames('an entry', entry, ENTRY_FIELDS);
+    const index = this.#submittedCount;
+    const onSettled = (): void => {
+      this.#pendingCount--;
+      this.#pendingBytes -= bytes;
+      this.#notify();
+    };
+    const bytes = this.#submit(entry, onSettled, (error) => {
+      if (EraftError.is(error) && error.outcome === 'not-applied') this.#notAppliedCount++;
+      this.#fail(index, error);
+      onSettled();
+    });
+    this.#submittedCount++;
+    this.#pendingCount++;
+    this.#pendingBytes += bytes;
+    return this.#pendingCount < PUT_ALL_WINDOW.entries && this.#pendingBytes < PUT_ALL_WINDOW.bytes;
+  }
+
+  /** Resolves with false if the load has failed. */
+  async #waitForCapacity(): Promise<boolean> {
+    if (this.#failure === undefined)
+      await new Promise<void>((resolve) => {
+        this.#resumeReading = resolve;
+      });
+    return this.#failure === undefined;
+  }
+
+  #fail(index: number, error: unknown): void {
+    if (this.#failure === undefined || index < this.#failure.index) this.#failure = { index, error };
+    this.#notify();
+  }
+
+  #notify(): void {
+    if (2 * this.#pendingCount > PUT_ALL_WINDOW.entries || 2 * this.#pendingBytes > PUT_ALL_WINDOW.bytes) return;
+    this.#resumeReading?.();
+    this.#resumeReading = undefined;
+    if (this.#pendingCount === 0 && (this.#isExhausted || this.#failure !== undefined)) this.#onFinished?.();
+  }
+}
+
+/** Returns the error for a load that changed nothing. An EraftError is copied, because other calls may share it. */
+function unchangedError(error: unknown): unknown {
+  if (!EraftError.is(error)) return error;
+  return new EraftError(error.code, error.message, {
+    ...error,
+    cause: error.cause,
+    outcome: 'not-applied',
+    storedCount: 0,
+  });
+}
+
+/** Returns the error for a load that may have stored entries. Its code must not imply that nothing was changed. */
+function partialLoadError(cause: unknown, storedCount: number): EraftError {
+  const keepsCode = EraftError.is(cause) && ['varies', 'unknown'].includes(ERRORS[cause.code].outcome);
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new EraftError(
+    keepsCode ? cause.code : 'ERAFT_OUTCOME_UNKNOWN',
+    `putAll stored the first ${storedCount} entries, and possibly later ones. Resume at index ${storedCount}, which failed: ${reason}`,
+    { cause, outcome: 'unknown', storedCount },
+  );
+}
