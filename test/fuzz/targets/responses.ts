@@ -61,8 +61,9 @@ const readEntries = (reader: EntryReader) => readAll(reader, (e) => [e.revision,
 function buildChangePage(): Uint8Array {
   // The header starts with the kind (1 is a put), the cause, the key length (u16) and the value length (u32).
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), KEY_A, KEY_Z]);
+  const changeWithTtl = Buffer.concat([Buffer.of(0x81), change.subarray(1), Buffer.of(9)], change.length + 8);
   const builder = new Builder(128);
-  const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
+  const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, changeWithTtl]));
   // 52 is the position at which the watch continues, and 99 is the end of the shard's change log.
   builder.finish(
     ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createNextUnsentKeyVector(builder, KEY_M), changes),
