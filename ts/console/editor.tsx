@@ -40,6 +40,7 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
         // Given a string, `fromJsonBytes` encodes it as UTF-8. `toJsonBytes` then converts the bytes to base64.
         value: toJsonBytes(form.has('escapes') ? unescapeBytes(valueText) : fromJsonBytes(valueText)),
         ttlMs,
+        keepTtl: ttlMs === undefined && form.has('keepTtl'),
       });
   };
   if (entry && !writable.some((writablePrefix) => startsWith(entry.key, writablePrefix)))
@@ -180,7 +181,11 @@ function ValueFields({ text, hasEscapes, focusValue }: { text: string; hasEscape
       </label>
       <label>
         Expires in seconds
-        <input name="seconds" type="number" min={1} max={1e9} placeholder="Never (removes any existing expiry)" />
+        <input name="seconds" type="number" min={1} max={1e9} />
+      </label>
+      <label class="checkbox">
+        <input type="checkbox" name="keepTtl" defaultChecked />
+        If left empty, keep any existing expiry
       </label>
     </>
   );
