@@ -7,7 +7,7 @@ import { FRAME } from '../../../ts/proto/frame.js';
 import { localClientOn, openThreeShards, SHARD_KEYS } from '../../support/simulated/cross-shard-snapshots.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
-async function resultsOf(harness: ShardedHarness, operations: Operation[], kv = harness.textKv) {
+async function resultsOf(harness: ShardedHarness, operations: Operation<string, string>[], kv = harness.textKv) {
   const result = await harness.runUntilDone(kv.transact(operations));
   assert.ok(result.ok);
   return result.results;
@@ -15,7 +15,7 @@ async function resultsOf(harness: ShardedHarness, operations: Operation[], kv = 
 
 test('each operation of a cross-shard transaction returns its result, and sees the earlier ones', async () => {
   await using harness = await openThreeShards(4303);
-  const cases = SHARD_KEYS.flatMap((key): [Operation, object][] => [
+  const cases = SHARD_KEYS.flatMap((key): [Operation<string, string>, object][] => [
     [{ delete: key }, { deleted: true }],
     [{ delete: key }, { deleted: false }],
     [{ delete: `${key}missing` }, { deleted: false }],

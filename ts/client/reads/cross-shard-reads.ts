@@ -278,7 +278,7 @@ export class CrossShardReads {
   }
 
   /** Resolves the call with the result of a round. @throws ERAFT_DECODE_FAILED */
-  #complete(call: ReadCall, values, versions: RoundResult): void {
+  #complete(call: ReadCall, { values, versions, ttls }: RoundResult): void {
     const entries = call.keys.map((key, i) => {
       const value = values[i];
       return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i]));
