@@ -173,6 +173,10 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     const machine1 = await sandbox.addMachine();
     const calls = ['kv.touch', 'kv.increment'].map(takeSnippet);
     await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, ...calls), /^allowed\n$/);
+    await machine1.run(
+      sandbox.programCommand(OPEN_STORE_PRELUDE, ...['keepTtl', 'cart?'].map(takeSnippet)),
+      /^\d{5}\n$/,
+    );
   },
 
   async 'docs/how-to/develop/locks.md'(sandbox, takeSnippet) {
