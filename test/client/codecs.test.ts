@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import fc from 'fast-check';
 import { copyBytes } from '../../ts/base/bytes.js';
 import { type Codec, codecs, type Schema, type Tuple } from '../../ts/client.js';
+import { fc } from '../support/fast-check.js';
 
 const tuples = codecs.tuple();
 const encoded = (tuple: Tuple) => copyBytes(tuples.encode(tuple));
@@ -17,16 +17,13 @@ test('a tuple is read back with the same elements and types', () => {
     fc.uint8Array(),
     fc.constantFrom(true, false, null, 0n, 1n, 'a\0b'),
   );
-  fc.assert(
-    fc.property(fc.array(element), (tuple) => assert.deepEqual(roundTrip(tuples, tuple), tuple)),
-    { seed: 1 },
-  );
+  fc.assert(fc.property(fc.array(element), (tuple) => assert.deepEqual(roundTrip(tuples, tuple), tuple)));
 });
 
 test('tuples sort element by element, and integers and fractions by value', () => {
   const sortsByValue = (a: number, b: number) =>
     Buffer.compare(encoded([a]), encoded([b])) === Number(a > b) - Number(a < b);
-  fc.assert(fc.property(numbers, numbers, sortsByValue), { seed: 1 });
+  fc.assert(fc.property(numbers, numbers, sortsByValue));
   const sorted = [[null], [Uint8Array.of(9)], ['a'], ['a', 2], ['a', 10], ['a\0'], ['ab'], [9n], [1], [false]].map(
     encoded,
   );
