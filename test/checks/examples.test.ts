@@ -34,7 +34,7 @@ const DOCSTRING_PRELUDE: Prelude = [
   ],
   ...Object.entries({
     eraft: 'ERRORS EraftError LIMITS Logger ReplicatedStateMachine Rights StateMachine Store TlsOptions TracedRequest',
-    'eraft/client': 'Client ClientTlsOptions TracedCall',
+    'eraft/client': 'Client Codec codecs ClientTlsOptions TracedCall',
     'eraft/simulation': 'simulate SimulationFailure',
   }).flatMap(([from, names]) => names.split(' ').map((name) => [name, `import { ${name} } from '${from}';`] as const)),
 ];

@@ -209,7 +209,7 @@ test('the client and the adapters do not load the addon, even indirectly', () =>
   assert.ok(!reached.has(ADDON_LOADER));
 });
 
-test('importing eraft statically loads no package except flatbuffers, and does not load node:tls', () => {
+test('importing eraft statically loads no package except two codecs, and does not load node:tls', () => {
   // The loop also visits what it adds to the set. Packages and built-in modules are added, but not followed.
   const reached = new Set(['ts/index.ts']);
   for (const file of reached) {
@@ -221,6 +221,7 @@ test('importing eraft statically loads no package except flatbuffers, and does n
   }
   assert.deepEqual([...reached].filter((name) => !/^(ts\/|node:)/.test(name)).sort(), [
     '#require-addon',
+    'fdb-tuple', // The build inlines it.
     'flatbuffers',
   ]);
   assert.ok(!reached.has('node:tls'), 'node:tls must be loaded only when TLS is used');

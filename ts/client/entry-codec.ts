@@ -138,7 +138,7 @@ export class EntryCodec<K, V> {
 }
 
 /** The codec of `Client` and `Store` themselves: bytes, and no namespace. */
-export const RAW_ENTRIES = new EntryCodec(BYTES_CODEC, BYTES_CODEC);
+export const RAW_ENTRIES: EntryCodec<OwnedBytes, OwnedBytes> = new EntryCodec(BYTES_CODEC, BYTES_CODEC);
 
 function encode(codec: Codec<unknown>, argument: unknown, name: string): Bytes {
   try {

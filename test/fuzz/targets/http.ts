@@ -2,6 +2,8 @@
 // uWebSockets.js. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in
 // ../decoder.ts.
 import assert from 'node:assert/strict';
+import { codecs } from '../../../ts/client/codecs.js';
+import { encodeScanCursor, rangeAfterCursor } from '../../../ts/client/reads/scan-cursor.js';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { countCursorShards, decodeCursor, encodeCursor } from '../../../ts/client/watch/cursor.js';
 import type { BackendRequest } from '../../../ts/server/backends/backend.js';
@@ -128,6 +130,20 @@ export const HTTP: Target = {
         : headers;
     },
     check: ({ host, origin }) => assert.ok(origin === '' || origin === `http://${host}`),
+  }),
+  scanCursor: decoder({
+    samples: [encodeScanCursor(KEY_M, '', false)],
+    decode: (text) => rangeAfterCursor(SHARD_CURSOR, textOf(text), '', false),
+    isExpectedError: (error) => /cursor/.test(String(error)),
+    check: ({ first, end }) => assert.ok(KEY_A.compare(first) <= 0 && KEY_Z.compare(end) >= 0),
+  }),
+  tuple: decoder({
+    samples: [codecs.tuple().encode(['a\0', 1.5, -7n, true, null, KEY_A])],
+    decode: (bytes) => codecs.tuple().decode(new Uint8Array(bytes)),
+    // A handle reports every exception of its codec as ERAFT_DECODE_FAILED.
+    isExpectedError: () => true,
+    encode: codecs.tuple().encode,
+    allowsUnsafeNumbers: true,
   }),
   cursor: decoder({
     samples: [

@@ -1,10 +1,10 @@
 // The requests that callback transactions send. All keys are stored keys, and all reads are linearizable.
-import type { Bytes } from '../../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { abortError, type ClientLifecycle, type Turn } from '../call.js';
 import { BYTES_CODEC } from '../codecs.js';
 import { EntryCodec, RAW_ENTRIES, type RetainedBytes, retain } from '../entry-codec.js';
-import type { ScanOptions } from '../key-value.js';
+import type { Entry, ScanOptions } from '../key-value.js';
 import { type Command, transactCommand } from '../options.js';
 import { ReadCall } from '../reads/call.js';
 import type { ReadRouter } from '../reads/router.js';
@@ -21,7 +21,7 @@ export interface RequestOptions {
 const LINEARIZABLE = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: 0 };
 
 /** Leaves entries as they are stored, because the transaction must record a read even if it cannot be decoded. */
-class StoredEntryCodec extends EntryCodec<RetainedBytes, StoredEntry['value']> {
+class StoredEntryCodec extends EntryCodec<RetainedBytes, OwnedBytes> {
   override decodeEntry(stored: StoredEntry): StoredEntry {
     return stored;
   }
@@ -52,7 +52,7 @@ export class TransactionBackend {
     });
   }
 
-  scan(options: ScanOptions) {
+  scan(options: ScanOptions): AsyncIterable<Entry<OwnedBytes, OwnedBytes>> {
     return this.#scanner.scan(RAW_ENTRIES, options);
   }
 
