@@ -28,7 +28,10 @@ export function closedObject(required: Fields, optional: Fields = {}): Schema {
   return { ...object(required, optional), additionalProperties: false };
 }
 
+/** The padding is optional, and unused bits are zero. */
+const BASE64_PATTERN = '^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/][AQgw](==)?|[A-Za-z0-9+/]{2}[AEIMQUYcgkosw048]=?)?$';
 export const BYTES = ref('Bytes');
+const KEY = ref('Key');
 export const SIGNED_INTEGER = integer(-Number.MAX_SAFE_INTEGER);
 export const TTL = described(integer(1), 'The time to live in milliseconds.');
 export const KEEP_TTL = described(
@@ -54,26 +57,27 @@ export function namedSchemas(): Fields {
 }
 
 function dataSchemas(): Fields {
-  const base64 = { ...STRING, contentEncoding: 'base64', pattern: '^[A-Za-z0-9+/]*={0,2}$' };
+  const base64 = { ...STRING, contentEncoding: 'base64', pattern: BASE64_PATTERN };
   const maxItems = LIMITS.batchCommandsMax - 1;
   return {
     Bytes: described(anyOf(STRING, closedObject({ base64 })), 'A key or value: UTF-8 text, or any bytes in base64.'),
+    Key: anyOf({ ...STRING, minLength: 1 }, closedObject({ base64: { ...base64, minLength: 2 } })),
     Entry: object({ key: BYTES, revision: integer() }, { value: BYTES, ttlMs: REMAINING_TTL }),
     Change: object(
       { type: choice('put', 'delete', 'ready', 'reset') },
       { key: BYTES, value: BYTES, revision: integer(), ttlMs: REMAINING_TTL },
     ),
     Condition: anyOf(
-      closedObject({ key: BYTES, revision: described(integer(), 'Zero means that the key does not exist.') }),
-      closedObject({ key: BYTES, value: BYTES }),
-      closedObject({ key: BYTES, exists: BOOLEAN }),
+      closedObject({ key: KEY, revision: described(integer(), 'Zero means that the key does not exist.') }),
+      closedObject({ key: KEY, value: BYTES }),
+      closedObject({ key: KEY, exists: BOOLEAN }),
       closedObject({ count: described(integer(), 'The exact number of keys in the range.') }, bounds(BYTES)),
     ),
     Operation: anyOf(
-      closedObject({ put: BYTES, value: BYTES }, { ttlMs: TTL, keepTtl: KEEP_TTL }),
-      closedObject({ append: BYTES, value: BYTES }),
-      closedObject({ delete: BYTES }),
-      closedObject({ increment: BYTES }, { by: { ...SIGNED_INTEGER, default: 1 }, ttlMs: TTL }),
+      closedObject({ put: KEY, value: BYTES }, { ttlMs: TTL, keepTtl: KEEP_TTL }),
+      closedObject({ append: KEY, value: BYTES }),
+      closedObject({ delete: KEY }),
+      closedObject({ increment: KEY }, { by: { ...SIGNED_INTEGER, default: 1 }, ttlMs: TTL }),
     ),
     OperationResult: object({}, { deleted: BOOLEAN, value: SIGNED_INTEGER, length: integer() }),
     Transaction: closedObject(

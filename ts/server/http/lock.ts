@@ -32,7 +32,7 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 export const LOCK_TTL_MS = { default: 10_000, min: 1_000, max: TIMEOUT_MS_MAX };
 export const LOCK_VALUE_BYTES_MAX = 4 * KiB;
 /** The id of an acquisition: the request id that the shard stores, and the TTL. */
-export const LOCK_ID_PATTERN = /^([0-9a-f]{32})-([0-9]{4,10})$/;
+export const LOCK_ID_PATTERN = /^([0-9a-f]{32})-([1-9][0-9]{3,9})$/;
 
 export async function acquireLock(exchange: Exchange, locks: LockClient, closing: AbortSignal): Promise<HttpResponse> {
   const { name, query } = parseNameAndQuery(exchange, ['ttlMs', 'wait', 'timeout']);

@@ -226,7 +226,7 @@ function keyOperations(noun: string, key: Pick<Endpoint, 'path' | 'requiredQuery
 }
 
 function multiKeyPaths(): Paths {
-  const keys = { ...list(BYTES), maxItems: LIMITS.batchCommandsMax };
+  const keys = { ...list(ref('Key')), maxItems: LIMITS.batchCommandsMax };
   const getMany = operation('getMany', 'Read several keys at one point in time', {
     query: READ,
     body: { content: json(closedObject({ keys })), required: true },

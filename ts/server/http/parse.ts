@@ -162,8 +162,9 @@ export function requireJsonBytes(value: unknown, label: string): Uint8Array {
     const text = value.base64;
     if (typeof text === 'string' && /^[A-Za-z0-9+/]*={0,2}$/.test(text)) {
       const bytes = Buffer.from(text, 'base64');
-      // Buffer.from accepts malformed base64, so check that the bytes encode to the same text, ignoring padding.
-      if (bytes.toString('base64').replace(/=+$/, '') === text.replace(/=+$/, '')) return bytes;
+      // Buffer.from accepts malformed base64, so check that the bytes encode to the same text, padded or not.
+      const padded = bytes.toString('base64');
+      if (text === padded || text === padded.replace(/=+$/, '')) return bytes;
     }
   }
   throw badRequest(`${label} must be a string, or {"base64": "…"} for bytes`);
