@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { authNodeTest, createUserWithToken, ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../support/access-control.js';
+import { eventually } from '../support/eventually.js';
 import { HTTP_BACKENDS, httpJson } from '../support/http.js';
 import { freePort } from '../support/ports.js';
 import { withServedNode } from '../support/served-node.js';
@@ -53,6 +54,26 @@ test('a lock that its client does not renew expires, and a waiter that times out
   }));
 
 for (const backend of HTTP_BACKENDS) {
+  test(`a waiter that disconnects leaves the queue: ${backend}`, () =>
+    withServedNode(
+      backend,
+      async ({ server: { port } }) => {
+        const path = 'acquire?key=l&ttlMs=600000&timeout=60000';
+        const { id } = await post(port, path);
+        const abort = new AbortController();
+        const wait = () => fetch(`http://127.0.0.1:${port}/v1/lock/${path}`, { method: 'POST', signal: abort.signal });
+        // The rejection of one request shows that the other is waiting.
+        assert.equal((await Promise.race([wait(), wait()])).status, 429);
+        abort.abort();
+        await eventually(async () =>
+          assert.equal((await post(port, 'acquire?key=l&wait=false')).code, 'ERAFT_LOCK_TAKEN'),
+        );
+        await post(port, `release?key=l&id=${id}`);
+        assert.ok((await post(port, 'acquire?key=l&wait=false')).token > 0);
+      },
+      { httpRequestsMax: 1 },
+    ));
+
   test(`waiters at their limit do not block a release, and shutdown ends their wait: ${backend}`, () =>
     withServedNode(
       backend,

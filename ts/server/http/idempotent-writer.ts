@@ -180,5 +180,10 @@ function failedConditions(result: ResultReader, when: readonly Condition[]): Fai
 }
 
 function currentEntry(key: Uint8Array, result: ResultReader): FailedCondition['current'] {
-  return { key, value: result.isValueOmitted ? undefined : result.copyValue(), revision: result.revision };
+  return {
+    key,
+    value: result.isValueOmitted ? undefined : result.copyValue(),
+    revision: result.revision,
+    ttlMs: result.number || undefined,
+  };
 }
