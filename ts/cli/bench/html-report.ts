@@ -7,11 +7,13 @@ import {
   type BenchResult,
   type BenchResults,
   describeBacklog,
+  describeCaveats,
   describeErrors,
   describeLoad,
   describeLoop,
   describeThroughput,
   formatDuration,
+  SWEEP_INTERRUPTED,
   SWEEP_PERCENTILES,
   sweepTable,
 } from './report.js';
@@ -111,6 +113,9 @@ function stepSection(result: BenchResult): string {
   return `<section>
 ${element('h2', `${result.plan.workload}, ${describeLoop(result.plan)}`)}
 ${paragraph('muted', `${describeThroughput(result)}. The load generator used ${cores} cores.`)}
+${describeCaveats(result)
+  .map((text) => paragraph('warning', text))
+  .join('')}
 ${result.backlogMax > 0 ? paragraph('warning', describeBacklog(result)) : ''}
 ${Object.keys(result.errors).length > 0 ? paragraph('warning', describeErrors(result)) : ''}
 <div class="figures">${timelineFigures(result)}${percentileFigure(latencies)}</div>
@@ -127,7 +132,7 @@ function describeKeys(plan: BenchPlan): string {
   ].join(', ');
 }
 
-export async function renderHtmlReport(results: BenchResults): Promise<string> {
+export async function renderHtmlReport(results: BenchResults, isInterruptedSweep = false): Promise<string> {
   const readBundled = (name: string) => readFile(new URL(`../../console/${name}`, import.meta.url), 'utf8');
   const [{ plan, startedAt }] = results;
   const title = `eraft bench ${plan.workload}`;
@@ -140,6 +145,7 @@ ${element('title', title)}
 <main>
 <div>
 ${element('h1', title)}
+${isInterruptedSweep ? paragraph('warning', SWEEP_INTERRUPTED) : ''}
 ${paragraph('muted', `${new Date(startedAt).toUTCString()}, on ${plan.endpoints.join(', ')}`)}
 ${paragraph('muted', `${describeLoad(plan)}, ${describeKeys(plan)}`)}
 ${paragraph('muted', 'In an open loop, latency counts from the time at which an operation was due, unless marked "from sending".')}

@@ -6,7 +6,7 @@ import { EraftError } from '../../base/errors.js';
 import { seededRandom } from '../../base/random.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { keyAt, keyNumbering, valueGenerator } from './keys.js';
-import { OperationSource } from './operation-source.js';
+import { isMiss, OperationSource } from './operation-source.js';
 import { Pacer } from './pacer.js';
 import type { BenchPlan } from './plan.js';
 import type { Recorder } from './recorder.js';
@@ -120,7 +120,7 @@ export class LoadGenerator {
     while (!this.#stopped) {
       const kind = this.#source.chooseKind();
       try {
-        await this.#source.send(client, kind);
+        if (isMiss(kind, await this.#source.send(client, kind))) this.#recorder.recordMiss();
         const endNs = nowNs();
         this.#recorder.recordSuccess(kind, endNs - startNs);
         startNs = endNs;
@@ -173,7 +173,7 @@ export class LoadGenerator {
     this.#inFlight += 1;
     try {
       const sentNs = nowNs();
-      await this.#source.send(client, kind);
+      if (isMiss(kind, await this.#source.send(client, kind))) this.#recorder.recordMiss();
       const endNs = nowNs();
       this.#recorder.recordSuccess(kind, endNs - scheduledNs, endNs - sentNs);
     } catch (error) {

@@ -13,6 +13,11 @@ function operationMix({ workload, readPercent }: BenchPlan): OperationMix {
   return { read: 'get', write: 'put', readPercent: { put: 0, get: 100, mixed: readPercent }[workload] };
 }
 
+/** Returns whether an operation read a key that does not exist, given the result of `OperationSource.send`. */
+export function isMiss(kind: OperationKind, result: unknown): boolean {
+  return result === undefined && kind !== 'put' && kind !== 'insert';
+}
+
 export class OperationSource {
   readonly #mix: OperationMix;
   readonly #random: () => number;
@@ -82,16 +87,20 @@ export class OperationSource {
     }
   }
 
-  async #scan(client: KeyValue, index: number): Promise<void> {
+  /** Resolves with the key at which the scan starts, if that key exists. */
+  async #scan(client: KeyValue, index: number): Promise<unknown> {
     const limit = 1 + Math.floor(this.#random() * SCAN_LENGTH_MAX);
     // The key is copied because a scan may send several requests.
-    const scan = client.scan({ ...this.#readOptions, gte: this.#key(index).slice(), limit });
-    for await (const _page of scan.pages());
+    const gte = this.#key(index).slice();
+    let firstKey: Uint8Array | undefined;
+    for await (const page of client.scan({ ...this.#readOptions, gte, limit }).pages()) firstKey ??= page[0]?.key;
+    return firstKey !== undefined && Buffer.compare(firstKey, gte) === 0 ? firstKey : undefined;
   }
 
   /** As in YCSB, the write is unconditional, so the two requests are not atomic. */
-  async #readModifyWrite(client: KeyValue, index: number): Promise<void> {
-    await this.#get(client, index);
+  async #readModifyWrite(client: KeyValue, index: number): Promise<unknown> {
+    const value = await this.#get(client, index);
     await this.#put(client, index);
+    return value;
   }
 }

@@ -55,6 +55,7 @@ export class Recorder {
   readonly #errors = new Map<string, number>();
   readonly #recent = createHistogram();
   #errorCount = 0;
+  #misses = 0;
 
   /**
    * @param ns - The time from the operation's scheduled start to its response.
@@ -63,6 +64,15 @@ export class Recorder {
   recordSuccess(kind: OperationKind, ns: number, serviceNs?: number): void {
     this.#unmerged[kind].record(toSample(ns));
     if (serviceNs !== undefined) this.#serviceHistograms[kind].record(toSample(serviceNs));
+  }
+
+  /** Counts a successful operation that read a key which does not exist. */
+  recordMiss(): void {
+    this.#misses += 1;
+  }
+
+  get misses(): number {
+    return this.#misses;
   }
 
   recordError(error: unknown): void {

@@ -24,6 +24,10 @@ export interface BenchResult extends MeasuredInterval {
   readonly errors: Readonly<Record<string, number>>;
   /** In an open loop, the largest number of operations that were due but were held back by the in-flight limit. */
   readonly backlogMax: number;
+  /** The number of successful operations that read a key which does not exist. */
+  readonly misses: number;
+  /** True if Ctrl-C ended this measurement early. */
+  readonly interrupted?: boolean;
   readonly timeline?: readonly TimelineSample[];
 }
 
@@ -57,6 +61,7 @@ export function buildResult(
     perSecond: Math.round(operations / seconds),
     ...recorder.summary(seconds),
     backlogMax,
+    misses: recorder.misses,
   };
 }
 
@@ -95,6 +100,22 @@ export function describeErrors({ errors }: BenchResult): string {
   return counts.length === 0 ? 'no errors' : `errors: ${counts.join(', ')}`;
 }
 
+export function describeMisses({ misses, plan }: BenchResult): string {
+  const advice = plan.fill ? 'Check for failed inserts, lagging replicas and other clients' : 'Run without --no-fill';
+  return `warning: ${formatCount(misses, 'read')} found no key, which can make the result look too good. ${advice}`;
+}
+
+/** Returns the reasons why a result may not represent the planned load. */
+export function describeCaveats(result: BenchResult): string[] {
+  const { misses, interrupted, seconds, plan } = result;
+  return [
+    ...(misses > 0 ? [describeMisses(result)] : []),
+    ...(interrupted === true ? [`interrupted after ${seconds.toFixed(1)} of ${plan.seconds} s`] : []),
+  ];
+}
+
+export const SWEEP_INTERRUPTED = 'the sweep was interrupted, so its results are incomplete';
+
 export function renderResult(result: BenchResult): string {
   const { plan } = result;
   const lines = [`${plan.workload}, ${describeLoop(plan)}: ${describeLoad(plan)}`, describeThroughput(result)];
@@ -108,7 +129,7 @@ export function renderResult(result: BenchResult): string {
     if (summary.serviceLatency) lines.push(`     ${formatPercentiles(summary.serviceLatency)}  (from sending)`);
   }
   if (result.backlogMax > 0) lines.push(describeBacklog(result));
-  lines.push(describeErrors(result));
+  lines.push(...describeCaveats(result), describeErrors(result));
   return `${lines.join('\n')}\n`;
 }
 
@@ -129,11 +150,13 @@ export function sweepTable(results: BenchResults): string[][] {
   return [['target/s', 'achieved/s', 'queued', 'errors', 'operation', ...SWEEP_PERCENTILES], ...rows];
 }
 
-export function renderSweep(results: BenchResults): string {
+export function renderSweep(results: BenchResults, interrupted = false): string {
   const [{ plan }] = results;
   const failures = results
     .filter(({ errors }) => Object.keys(errors).length > 0)
     .map((step) => `${describeLoop(step.plan)}: ${describeErrors(step)}`);
+  const caveats = results.flatMap((step) => describeCaveats(step).map((text) => `${describeLoop(step.plan)}: ${text}`));
+  if (interrupted) caveats.push(SWEEP_INTERRUPTED);
   const heading = `${plan.workload}, rate sweep: ${describeLoad(plan)}`;
-  return `${[heading, ...formatTable(sweepTable(results)), ...failures].join('\n')}\n`;
+  return `${[heading, ...formatTable(sweepTable(results)), ...failures, ...caveats].join('\n')}\n`;
 }

@@ -46,7 +46,7 @@ export async function runBench(
   sweep: Sweep,
   io: Io,
   credentials: Pick<ClientOptions, 'token' | 'tls'> = {},
-): Promise<BenchResults> {
+): Promise<{ results: BenchResults; interrupted: boolean }> {
   const clients = await Promise.all(
     Array.from({ length: plan.connections }, () =>
       Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, ...credentials }),
@@ -64,7 +64,8 @@ export async function runBench(
     }
     const source = new OperationSource(plan);
     const measureStep = (step: BenchPlan) => measure(step, clients, source, progress, interrupt.signal);
-    return await runSweep(plan, sweep, measureStep, interrupt.signal);
+    const results = await runSweep(plan, sweep, measureStep, interrupt.signal);
+    return { results, interrupted: interrupt.signal.aborted };
   } finally {
     process.removeListener('SIGINT', onSignal);
     progress.clear();
@@ -98,10 +99,11 @@ export async function measure(
     progress,
     interrupt,
   );
+  const interrupted = interrupt.aborted;
   // The operations in flight belong to the measurement. Otherwise a stall at its end would leave no trace.
   loadGenerator.stop();
   await running;
-  return { ...buildResult(plan, recorder, finishInterval(), loadGenerator.backlogMax), timeline };
+  return { ...buildResult(plan, recorder, finishInterval(), loadGenerator.backlogMax), timeline, interrupted };
 }
 
 /** Shows the progress of a phase until it is over, and returns its timeline. */

@@ -15,7 +15,7 @@ import {
   YCSB_WORKLOADS,
 } from '../bench/plan.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
-import { type Io, writeResult } from '../io.js';
+import { type Io, write, writeResult } from '../io.js';
 import {
   addClientFlags,
   type ClientFlags,
@@ -40,25 +40,26 @@ interface BenchFlags extends ClientFlags {
   readonly keys: string;
   readonly keySize: string;
   readonly valueSize?: string;
-  readonly distribution?: string;
+  readonly distribution?: Distribution;
   readonly spread?: boolean;
-  readonly readPercent: string;
-  readonly consistency: string;
+  readonly readPercent?: string;
+  readonly consistency: BenchPlan['consistency'];
   readonly fill: boolean;
   readonly seed: string;
 }
 
-function parseChoice<T extends string>(name: string, value: string, choices: readonly T[]): T {
-  const found = choices.find((choice) => choice === value);
-  if (found !== undefined) return found;
-  throw invalidValue(name, value, 'it is not one of the supported values', `use one of ${choices.join(', ')}`);
-}
-
 function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
+  if (flags.readPercent !== undefined && workload !== 'mixed') {
+    throw new UsageError(
+      `--read-percent does not apply to the ${workload} workload`,
+      'that workload has a fixed percentage of reads',
+      'use the mixed workload, or remove --read-percent',
+    );
+  }
   // A YCSB record has ten fields of 100 bytes.
   const defaults = isYcsb(workload)
     ? { valueSize: '1000', distribution: YCSB_WORKLOADS[workload].distribution }
-    : { valueSize: '128', distribution: 'uniform' };
+    : { valueSize: '128', distribution: 'uniform' as const };
   const plan: BenchPlan = {
     workload,
     endpoints: resolveEndpoints(flags, io),
@@ -72,14 +73,10 @@ function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): Be
     keys: integerArgument('--keys', flags.keys, 1, 100_000_000),
     keyBytes: integerArgument('--key-size', flags.keySize, 1, 4_096),
     valueBytes: integerArgument('--value-size', flags.valueSize ?? defaults.valueSize, 0, 1024 * 1024),
-    distribution: parseChoice<Distribution>(
-      '--distribution',
-      flags.distribution ?? defaults.distribution,
-      DISTRIBUTIONS,
-    ),
+    distribution: flags.distribution ?? defaults.distribution,
     spread: flags.spread === true,
-    readPercent: integerArgument('--read-percent', flags.readPercent, 0, 100),
-    consistency: parseChoice('--consistency', flags.consistency, ['linearizable', 'stale'] as const),
+    readPercent: integerArgument('--read-percent', flags.readPercent ?? '50', 0, 100),
+    consistency: flags.consistency,
     fill: flags.fill,
     seed: integerArgument('--seed', flags.seed, 0, 2 ** 32 - 1),
   };
@@ -113,16 +110,21 @@ async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<Exi
   const plan = benchPlanFromOptions(workload, flags, io);
   const sweep = flags.sweep === undefined ? [plan.rate] : sweepFromOption(flags.sweep);
   if (flags.report !== undefined) await checkReportPath(flags.report);
-  const [{ runBench }, { renderResult, renderSweep }] = await Promise.all([
+  const [{ runBench }, { describeMisses, renderResult, renderSweep }] = await Promise.all([
     import('../bench/run.js'),
     import('../bench/report.js'),
   ]);
-  const results = await runBench(plan, sweep, io, { token: resolveToken(flags, io), tls: resolveTls(flags, io) });
+  const { results, interrupted } = await runBench(plan, sweep, io, {
+    token: resolveToken(flags, io),
+    tls: resolveTls(flags, io),
+  });
   if (flags.sweep === undefined) await writeResult(io, flags, results[0], renderResult(results[0]));
-  else await writeResult(io, flags, { steps: results }, renderSweep(results));
+  else await writeResult(io, flags, { steps: results, interrupted }, renderSweep(results, interrupted));
+  const withMisses = results.find(({ misses }) => misses > 0);
+  if (flags.json === true && withMisses) await write(io.stderr, `eraft: ${describeMisses(withMisses)}\n`);
   if (flags.report !== undefined) {
     const { renderHtmlReport } = await import('../bench/html-report.js');
-    await writeFile(flags.report, await renderHtmlReport(results));
+    await writeFile(flags.report, await renderHtmlReport(results, interrupted && flags.sweep !== undefined));
   }
   return results.every(({ operations }) => operations > 0) ? EXIT.ok : EXIT.failure;
 }
@@ -151,13 +153,16 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--keys <number>', 'number of distinct keys', '10000')
     .option('--key-size <bytes>', 'size of each key', '16')
     .option('--value-size <bytes>', 'size of each value (default: 128, or 1000 for YCSB)')
-    .option(
-      '--distribution <kind>',
-      `key distribution: ${DISTRIBUTIONS.join(', ')} (default: uniform, or that of the YCSB workload)`,
+    .addOption(
+      new Option('--distribution <kind>', 'key distribution; by default uniform, or that of the YCSB workload').choices(
+        DISTRIBUTIONS,
+      ),
     )
     .option('--spread', 'vary the first two characters of the keys (0-9, a-z) to spread the load across shards')
-    .option('--read-percent <number>', 'percentage of reads in the mixed workload', '50')
-    .option('--consistency <kind>', 'read consistency: linearizable or stale', 'linearizable')
+    .option('--read-percent <number>', 'percentage of reads in the mixed workload (default: 50)')
+    .addOption(
+      new Option('--consistency <kind>', 'read consistency').choices(['linearizable', 'stale']).default('linearizable'),
+    )
     .option('--no-fill', 'do not write all keys before a workload that reads')
     .option('--seed <number>', 'random seed; the same seed produces the same sequence of keys', '1')
     .option('--report <file>', 'also write a self-contained HTML report with charts')
