@@ -70,6 +70,7 @@ const REQUIREMENTS = {
   'cli/error-advice': ['Linux', 'gcc'],
   'cli/polling': ['Linux', 'taskset'],
   'cli/process-limits': ['Linux', 'prlimit'],
+  'cli/pseudo-terminal': ['Linux', 'script'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
   'docs/commands': [

@@ -30,7 +30,7 @@ test('an argument in the value position is the value, even if it looks like an o
 });
 
 test('an unknown option in the key position is a usage error', () => {
-  const lines = ['delete --prefix=tmp/', 'put --ttl=5000 k', 'get -k', 'watch --json --all', 'shard split --at=m'];
+  const lines = ['delete --prefx=tmp/', 'put --ttl=5000 k', 'get -k', 'watch --json --all', 'shard split --at=m'];
   for (const line of lines) assert.throws(() => separated(...line.split(' ')), UsageError, line);
 });
 

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
-import { formatStatus, mergeStatuses } from '../../ts/cli/commands/status.js';
+import { describeOutage, formatStatus, mergeStatuses } from '../../ts/cli/commands/status.js';
 import { EXIT } from '../../ts/cli/exit.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
@@ -85,7 +85,7 @@ test('status shows an uninitialized node while the cluster has not formed', { ti
     try {
       server.serve(node);
       const { code, stdout } = await eraft(['status', '--endpoints', server.address]);
-      assert.equal(code, 0);
+      assert.equal(code, EXIT.failure);
       assertGolden('heading of a cluster that has not formed', firstLine(stdout));
       assert.match(stdout, /1 +127\.0\.0\.1:\d+ +uninitialized/);
     } finally {
@@ -121,4 +121,20 @@ test('the shard table is omitted if the node that answered was removed', () => {
   };
   assert.match(formatStatus({ ...status, answeredBy: 1 }), /apples/);
   assert.doesNotMatch(formatStatus({ ...status, answeredBy: 2 }), /apples/);
+});
+
+test('a shard without a quorum or a leader is an outage, but a lost minority is not', () => {
+  const outage = (nodes: number[], leader: number | null) =>
+    describeOutage({
+      clusterId: 'c',
+      leader: 1,
+      nodes: [
+        { id: 1, address: 'h1:1', reachable: true, role: 'leader' },
+        { id: 2, address: 'h2:1', reachable: true, role: 'follower' },
+        { id: 3, address: 'h3:1', reachable: false, role: 'unreachable' },
+      ],
+      shards: [{ id: 7, start: '', end: null, nodes, learners: [], leader, bytes: 0 }],
+    });
+  assert.equal(outage([1, 2, 3], 2), undefined);
+  for (const text of [outage([1, 2, 3], null), outage([1, 2, 3], 3), outage([2, 3], 2)]) assertMentions(text ?? '', 7);
 });

@@ -1,6 +1,7 @@
 // Tests the CLI without a cluster: help, usage errors, exit codes and error output. The last line of an error gives its
 // outcome: 'not-applied' if the write is known to have had no effect, and otherwise 'unknown'.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
@@ -23,6 +24,10 @@ const COMMANDS = [
   'delete',
   'increment',
   'cas',
+  'count',
+  'ttl',
+  'txn',
+  'lock',
   'status',
   'node',
   'shard',
@@ -41,11 +46,11 @@ test('--version prints the version of the package', async () => {
 test('--help works at the top level and for every command', async () => {
   const top = await eraft(['--help']);
   assert.equal(top.code, 0);
-  for (const command of COMMANDS) assert.match(top.stdout, new RegExp(`^  ${command} `, 'm'));
+  for (const command of COMMANDS) assert.match(top.stdout, new RegExp(`^  ${command}[ |]`, 'm'));
   const results = await Promise.all(COMMANDS.map((command) => eraft([command, '--help'])));
   for (const [i, result] of results.entries()) {
     assert.equal(result.code, 0, COMMANDS[i]);
-    assert.match(result.stdout, new RegExp(`^Usage: eraft ${COMMANDS[i]} `));
+    assert.match(result.stdout, new RegExp(`^Usage: eraft ${COMMANDS[i]}[ |]`));
   }
 });
 
@@ -143,7 +148,26 @@ test('completion scripts list every command, and both names of an aliased flag',
   for (const result of scripts) {
     assert.equal(result.code, 0);
     for (const command of COMMANDS) assert.ok(result.stdout.includes(command), command);
-    // `eraft restore` accepts both --dir and --data-dir. A fish script declares a long flag with `-l`.
-    for (const name of ['dir', 'data-dir']) assert.match(result.stdout, new RegExp(`restore.*(--|-l )${name}\\b`));
+    // `eraft restore` accepts both --dir and --data-dir.
+    for (const name of ['dir', 'data-dir']) assert.match(result.stdout, new RegExp(`restore.*--${name}\\b`));
+  }
+});
+
+test('bash completes settings, workloads, values of flags, and the flags of aliases and subcommands', async () => {
+  const { stdout: script } = await eraft(['completion', 'bash']);
+  const expected = {
+    'cluster set sp': 'split-size split-load',
+    'bench --keys 5 m': 'mixed',
+    'bench get --distribution z': 'zipf',
+    'serve --log-level d': 'debug',
+    'set --k': '--keep-ttl',
+    'node remove --f': '--force',
+    'node list --f': '',
+    'lock a -- ls --': '',
+    de: 'delete del',
+  };
+  for (const [line, words] of Object.entries(expected)) {
+    const input = `${script}\nCOMP_WORDS=(eraft ${line}) COMP_CWORD=${line.split(' ').length}; _eraft; echo "\${COMPREPLY[*]}"`;
+    assert.equal(execFileSync('bash', { input, encoding: 'utf8' }).trim(), words, line);
   }
 });

@@ -104,11 +104,11 @@ describe('examples', { timeout: TEST_TIMEOUT_MS, concurrency: 2 }, () => {
     assert.equal(await program.nextLine(), '{"a":"1"}');
     await cli('put', 'config/b', '2');
     assert.equal(await program.nextLine(), '{"a":"1","b":"2"}');
-    // `touch` sets a TTL, here so short that the key expires at once.
-    await cli('touch', 'config/a', '1');
+    // `ttl` sets a TTL, here so short that the key expires at once.
+    await cli('ttl', 'config/a', '1ms');
     assert.equal(await program.nextLine(), '{"b":"2"}');
     // Exit code 4: the key was not found.
-    assert.equal((await cli('touch', 'config/a', 'never')).code, 4);
+    assert.equal((await cli('ttl', 'config/a', 'never')).code, 4);
   });
 
   exampleTest(

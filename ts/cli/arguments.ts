@@ -6,37 +6,55 @@
 //   eraft put [options] KEY VALUE [options]        eraft get [options] KEY [options]
 //
 // A key that starts with a dash must follow `--`. Otherwise a misspelled option would become the key.
-import type { Command, Option } from 'commander';
+import { Command, type Option } from 'commander';
 import { closestMatch } from '../base/closest-match.js';
+import { addClientFlags } from './commands/client-options.js';
+import { EXTRA_OPERAND_ADVICE, rejectForeignCommand } from './equivalents.js';
 import { UsageError } from './exit.js';
+
+/** Finds a subcommand by its name or alias. As in redis-cli, the case does not matter. */
+function findSubcommand(parent: Command, word = ''): Command | undefined {
+  return parent.commands.find((command) => [command.name(), ...command.aliases()].includes(word.toLowerCase()));
+}
+
+/** Moves connection options that precede the command, as is usual with etcdctl and redis-cli, behind its name. */
+export function moveCommandToFront(program: Command, argv: readonly string[]): string[] {
+  if (findSubcommand(program, argv[0]) === undefined) rejectForeignCommand(argv);
+  const remaining = [...argv];
+  const options = takeOptions(addClientFlags(new Command()), remaining);
+  const names: string[] = [];
+  for (let command = findSubcommand(program, remaining[0]); command; command = findSubcommand(command, remaining[0])) {
+    names.push(command.name());
+    remaining.shift();
+  }
+  if (names.length === 0) rejectForeignCommand(remaining);
+  return [...names, ...options, ...remaining];
+}
 
 /**
  * Reorders `argv` so that the options come first and the operands follow `--`, where commander (the argument parser)
  * does not interpret them. Commands whose first argument is not a key are left unchanged.
  */
 export function separateOptionsFromOperands(program: Command, argv: readonly string[]): string[] {
-  const command = program.commands.find((subcommand) => subcommand.name() === argv[0]);
+  const command = findSubcommand(program, argv[0]);
   if (command !== undefined && command.commands.length > 0)
     return [command.name(), ...separateOptionsFromOperands(command, argv.slice(1))];
   const [firstArgument, secondArgument] = command?.registeredArguments ?? [];
+  if (command !== undefined && secondArgument?.name() === 'command') return separateProgram(command, argv.slice(1));
   if (command === undefined || firstArgument?.name() !== 'key') return [...argv];
   const remaining = argv.slice(1);
   const options = takeOptions(command, remaining);
   if (remaining[0] === '--') return [...argv]; // the user has already separated them
   const operands = remaining.splice(0, 1);
+  if (secondArgument === undefined) rejectPrefixSwitch(command, [...operands, ...remaining]);
   if (operands[0]?.startsWith('-')) throw unknownOptionError(command, operands[0]);
   if (operands.length === 1 && secondArgument !== undefined)
     operands.push(...takeSecondOperand(command, remaining, secondArgument.name() === 'value'));
   const trailingOptions = takeOptions(command, remaining);
   if (remaining[0] === '--') operands.push(...remaining.splice(0).slice(1));
   const [unexpected] = remaining;
-  if (unexpected !== undefined && !unexpected.startsWith('-') && operands[1]?.startsWith('-')) {
-    throw new UsageError(
-      `too many arguments: ${JSON.stringify(unexpected)}`,
-      `${JSON.stringify(operands[1])} is in the position of the value, so it was not parsed as an option`,
-      `put options before the key or after the value; eraft ${command.name()} --help lists the options`,
-    );
-  }
+  if (unexpected !== undefined && !unexpected.startsWith('-'))
+    throw extraOperandError(command, unexpected, operands[1]);
   return [
     command.name(),
     ...options,
@@ -44,6 +62,49 @@ export function separateOptionsFromOperands(program: Command, argv: readonly str
     ...remaining,
     ...(operands.length === 0 ? [] : ['--', ...operands]),
   ];
+}
+
+/** Handles `[options] NAME [options] -- COMMAND`. Without `--`, options of the program could be taken for eraft's. */
+function separateProgram(command: Command, remaining: string[]): string[] {
+  const options = takeOptions(command, remaining);
+  const isNameEscaped = remaining[0] === '--';
+  if (isNameEscaped) remaining.shift();
+  const name = remaining.shift() ?? '';
+  if (!isNameEscaped && name.startsWith('-')) throw unknownOptionError(command, name);
+  options.push(...takeOptions(command, remaining));
+  const [separator, ...words] = remaining;
+  if (separator === '--' || options.at(-1) === '--help' || options.at(-1) === '-h')
+    return [command.name(), ...options, '--', name, ...words];
+  if (separator?.startsWith('-')) throw unknownOptionError(command, separator);
+  throw new UsageError(
+    'expected a name, then --, and then a command',
+    '-- separates the arguments of eraft from those of the command',
+    `use eraft ${command.name()} NAME -- COMMAND`,
+  );
+}
+
+/** In etcdctl, `--prefix` has no value and makes the key a prefix. `words` start at the position of the key. */
+function rejectPrefixSwitch(command: Command, words: readonly string[]): void {
+  const name = command.name();
+  if (!['get', 'delete', 'watch'].includes(name) || !words.includes('--prefix')) return;
+  throw new UsageError(
+    name === 'get' ? 'get has no option --prefix' : 'a key and --prefix cannot be combined',
+    name === 'get' ? 'it reads one key' : 'the prefix is the value of --prefix',
+    `use eraft ${name === 'get' ? 'scan' : name} --prefix PREFIX`,
+  );
+}
+
+function extraOperandError(command: Command, extra: string, value: string | undefined): UsageError {
+  const message = `too many arguments: ${JSON.stringify(extra)}`;
+  const name = command.name();
+  if (value?.startsWith('-')) {
+    return new UsageError(
+      message,
+      `${JSON.stringify(value)} is in the position of the value, so it was not parsed as an option`,
+      `put options before the key or after the value; eraft ${name} --help lists the options`,
+    );
+  }
+  return new UsageError(message, `${name} takes ${command.usage()}`, EXTRA_OPERAND_ADVICE[name] ?? 'remove it');
 }
 
 function unknownOptionError(command: Command, text: string): UsageError {

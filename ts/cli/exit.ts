@@ -6,16 +6,18 @@ import { ADVICE } from './error-advice.js';
 export const EXIT = {
   /** The command succeeded. */
   ok: 0,
-  /** The command failed. The message gives the cause. */
+  /** The command failed, or found a problem (`status`, `doctor`). The message gives the cause. */
   failure: 1,
   /** A command, option or value is invalid. Nothing was changed. */
   usage: 2,
   /** There is a problem with the data directory, a port, a certificate, a file permission or the version of eraft. */
   environment: 3,
-  /** The key does not exist (`get`, `touch`), or the condition was not met (`cas`). */
+  /** The key does not exist (`get`, `ttl`), a condition was not met (`cas`, `txn`), or the lock is taken (`lock`). */
   notFound: 4,
   /** The outcome is unknown: a write was sent, and may have been applied. */
   outcomeUnknown: 5,
+  /** The lock was lost, and its command was stopped. Otherwise `lock` exits with the status of its command. */
+  lockLost: 6,
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
@@ -35,6 +37,12 @@ export class UsageError extends Error {
 /** Returns the error for an unacceptable value of the flag or argument `name`. */
 export function invalidValue(name: string, value: unknown, reason: string, advice = 'correct the value'): UsageError {
   return new UsageError(`invalid value ${JSON.stringify(value)} for ${name}`, reason, advice);
+}
+
+/** Converts the error with which the client rejects an invalid argument. Other errors are returned unchanged. */
+export function asUsageError(error: unknown, command: string): unknown {
+  if (!(error instanceof TypeError || error instanceof RangeError)) return error;
+  return new UsageError(`invalid ${command} options`, error.message, `eraft ${command} --help lists the options`);
 }
 
 /**
@@ -65,6 +73,8 @@ export function exitCodeOf(error: unknown): ExitCode {
   if (!EraftError.is(error)) return EXIT.failure;
   if (error.outcome === 'unknown') return EXIT.outcomeUnknown;
   if (error.code === 'ERAFT_CONFIG') return EXIT.usage;
+  if (error.code === 'ERAFT_LOCK_TAKEN') return EXIT.notFound;
+  if (error.code === 'ERAFT_LOCK_LOST') return EXIT.lockLost;
   return ENVIRONMENT_ERRORS.has(error.code) ? EXIT.environment : EXIT.failure;
 }
 
@@ -104,5 +114,5 @@ function outcomeSuffix(error: EraftError): string {
   return '';
 }
 
-/** Runs a command and resolves with its exit code. */
-export type CommandAction = () => Promise<ExitCode>;
+/** Runs a command and resolves with an `ExitCode`, or with the exit status of a program that it ran. */
+export type CommandAction = () => Promise<number>;

@@ -4,7 +4,7 @@ import { resolve } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
 export interface Io {
-  readonly stdin: Readable;
+  readonly stdin: Readable & { readonly isTTY?: boolean };
   readonly stdout: Writable & { readonly isTTY?: boolean; readonly columns?: number };
   readonly stderr: Writable & { readonly isTTY?: boolean; readonly columns?: number };
   readonly environment: Readonly<Record<string, string | undefined>>;
@@ -49,10 +49,14 @@ export function formatColumn(stream: Io['stdout'], bytes: Uint8Array, encoding: 
 
 /**
  * Writes `chunk` and waits until it is flushed, so that the process can exit without losing output. Resolves with false
- * if the reader has closed the pipe. Output to a terminal passes through `escapeForTerminal`.
+ * if the reader has closed the pipe. Output to a terminal passes through `escapeForTerminal`, and then `addColour`.
  */
-export function write(stream: Io['stdout'], chunk: string | Uint8Array): Promise<boolean> {
-  const output = stream.isTTY === true ? escapeForTerminal(stream, Buffer.from(chunk).toString()) : chunk;
+export function write(
+  stream: Io['stdout'],
+  chunk: string | Uint8Array,
+  addColour = (text: string) => text,
+): Promise<boolean> {
+  const output = stream.isTTY === true ? addColour(escapeForTerminal(stream, Buffer.from(chunk).toString())) : chunk;
   return new Promise((resolve, reject) => {
     stream.write(output, (error) => {
       if (error === null || error === undefined) resolve(true);
@@ -71,6 +75,16 @@ export function writeResult(
   text: string,
 ): Promise<boolean> {
   return write(io.stdout, flags.json === true ? `${JSON.stringify(value, null, 2)}\n` : text);
+}
+
+/** Like `writeResult`, but prints the JSON on one line, and adds a newline to `text`. */
+export function writeResultLine(
+  io: Io,
+  flags: { readonly json?: boolean },
+  value: unknown,
+  text: string,
+): Promise<boolean> {
+  return write(io.stdout, `${flags.json === true ? JSON.stringify(value) : text}\n`);
 }
 
 /** Formats rows of cells as lines with aligned columns. Control characters in a cell are escaped. */

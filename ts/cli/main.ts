@@ -9,7 +9,7 @@
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { checkOpenFilesLimit } from '../base/process-limits.js';
-import { type ExitCode, exitCodeOf, renderError } from './exit.js';
+import { exitCodeOf, renderError } from './exit.js';
 import { setV8Flags } from './serve/v8.js';
 import { ignoreSighupIfDetached } from './signals.js';
 
@@ -17,7 +17,7 @@ import { ignoreSighupIfDetached } from './signals.js';
 const EXIT_GRACE_MS = 2_000;
 
 /** Runs one command. `argv` excludes the program name. */
-export async function main(argv: readonly string[]): Promise<ExitCode> {
+export async function main(argv: readonly string[]): Promise<number> {
   ignoreSighupIfDetached();
   process.umask(0o077); // files that commands create contain data or private keys
   if (argv[0] === 'serve') setV8Flags();

@@ -2,15 +2,18 @@
 
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
-import { separateOptionsFromOperands } from './arguments.js';
+import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
+import { writeError } from './colour.js';
 import { addBackupCommands } from './commands/backup.js';
 import { addBenchCommand } from './commands/bench.js';
 import { addCertCommand } from './commands/cert.js';
 import { addCheckCommand } from './commands/check.js';
 import { addClusterCommand } from './commands/cluster.js';
 import { addCompletionCommand } from './commands/completion.js';
+import { addDeleteCommand } from './commands/delete.js';
 import { addDoctorCommand } from './commands/doctor.js';
 import { addInspectCommand } from './commands/inspect.js';
+import { addLockCommand } from './commands/lock.js';
 import { addNodeCommand } from './commands/node.js';
 import { addReadCommands } from './commands/reads.js';
 import { addRecoverCommand } from './commands/recover.js';
@@ -18,16 +21,18 @@ import { addRestoreCommand } from './commands/restore.js';
 import { addServeCommand } from './commands/serve.js';
 import { addShardCommand } from './commands/shard.js';
 import { addStatusCommand } from './commands/status.js';
+import { addTtlCommand } from './commands/ttl.js';
+import { addTxnCommand } from './commands/txn.js';
 import { addUserCommand } from './commands/user.js';
 import { addWatchCommand } from './commands/watch.js';
 import { addWriteCommands } from './commands/writes.js';
-import { type CommandAction, EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
-import { escapeForTerminal, type Io } from './io.js';
+import { type CommandAction, EXIT, exitCodeOf, renderError } from './exit.js';
+import type { Io } from './io.js';
 
 const HELP_FOOTER = `
 Put options before the key or after the value. A key that starts with a dash must follow --.
 Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment,
-            4 key not found or condition not met, 5 outcome unknown.
+            4 key not found, condition not met or lock taken, 5 outcome unknown, 6 lock lost.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
 /**
@@ -42,7 +47,7 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
     .showHelpAfterError('(run with --help for usage)')
     .configureOutput({
       writeOut: (text) => void io.stdout.write(text),
-      writeErr: (text) => void io.stderr.write(escapeForTerminal(io.stderr, text)),
+      writeErr: (text) => writeError(io, text),
       outputError: (text, out) => out(text.replace(/^error: /, 'eraft: ')),
     })
     .enablePositionalOptions() // options after a command name belong to that command
@@ -51,6 +56,10 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
   addClusterCommand(program, io, run);
   addReadCommands(program, io, run);
   addWriteCommands(program, io, run);
+  addDeleteCommand(program, io, run);
+  addTtlCommand(program, io, run);
+  addTxnCommand(program, io, run);
+  addLockCommand(program, io, run);
   addWatchCommand(program, io, run);
   addStatusCommand(program, io, run);
   addDoctorCommand(program, io, run);
@@ -78,7 +87,7 @@ function applyCommonSettings(parent: Command): void {
 }
 
 /** Runs one command line and returns its exit code. Never throws: errors are written to stderr. */
-export async function runProgram(argv: readonly string[], io: Io): Promise<ExitCode> {
+export async function runProgram(argv: readonly string[], io: Io): Promise<number> {
   let action: CommandAction | undefined;
   const program = buildProgram(io, (selected) => {
     action = selected;
@@ -88,11 +97,11 @@ export async function runProgram(argv: readonly string[], io: Io): Promise<ExitC
       program.outputHelp({ error: true });
       return EXIT.usage;
     }
-    await program.parseAsync(separateOptionsFromOperands(program, argv), { from: 'user' });
+    await program.parseAsync(separateOptionsFromOperands(program, moveCommandToFront(program, argv)), { from: 'user' });
     return action === undefined ? EXIT.usage : await action();
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;
-    io.stderr.write(escapeForTerminal(io.stderr, renderError(error))); // not awaited, because stderr may have no reader
+    writeError(io, renderError(error));
     return exitCodeOf(error);
   }
 }

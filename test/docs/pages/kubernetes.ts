@@ -74,7 +74,7 @@ export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet)
   const [first, , third] = deployed;
   assert.ok(first && third);
   const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
-  await first.machine.run(takePodCommand('-- eraft status'), /leader/);
+  await first.machine.retryUntil(takePodCommand('-- eraft status'), /leader/);
 
   // The third pod loses its volume, and rejoins as node 4 to replace node 3.
   await processes[2]?.stop('KILL');

@@ -140,7 +140,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
 
   async 'docs/how-to/operate/upgrade.md'(sandbox, takeSnippet) {
     const { workstation } = await OperatedCluster.deploy(sandbox);
-    await workstation.run(takeSnippet('eraft status'), /applied/);
+    await workstation.retryUntil(takeSnippet('eraft status'), /applied/);
     await workstation.run(takeSnippet('node lead'), /^2 \*/m);
     await workstation.run(takeSnippet('eraft backup'));
   },
@@ -195,7 +195,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
 
   async 'docs/how-to/operate/troubleshoot.md'(sandbox, takeSnippet) {
     const cluster = await OperatedCluster.deploy(sandbox);
-    await cluster.workstation.run(takeSnippet('eraft status'), /leader/);
+    await cluster.workstation.retryUntil(takeSnippet('eraft status'), /leader/);
     await cluster.workstation.run(takeSnippet('eraft snapshot'), /node 3: snapshot at/);
     await cluster.stop('KILL', 3);
     await cluster.workstation.retryUntil(`! ${takeSnippet('eraft doctor')}`, /Node 3 is unreachable/);
@@ -207,6 +207,20 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await stopAll([
       await machine1.start('eraft serve --config eraft.toml', /"event":"serving","address":"10.0.0.1:2460"/),
     ]);
+  },
+
+  async 'docs/how-to/develop/command-line.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
+    await machine1.retryUntil(READY_CHECK);
+    for (const fragment of ['--ttl-ms', '--keep-ttl']) await machine1.run(takeSnippet(fragment));
+    for (const output of [/^\d+ms/, /^7200000ms/, /^never/]) await machine1.run(takeSnippet('eraft ttl'), output);
+    await machine1.run(takeSnippet('eraft txn'), /ops\[1\]: 1/);
+    await machine1.run(takeSnippet('--page'));
+    await machine1.run(takeSnippet('--cursor'), /^session\/2\talan/);
+    await machine1.run(takeSnippet('eraft count'), /^2/);
+    await machine1.run(takeSnippet('eraft delete'), /2 keys/);
+    await machine1.run(takeSnippet('eraft lock'), /token \d+/);
   },
 
   async 'docs/reference/cli.md'(sandbox, takeSnippet) {

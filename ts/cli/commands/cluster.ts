@@ -140,7 +140,7 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
       'also serve the Redis protocol, on consecutive ports from this one; 0 picks free ports',
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
-    .option('--log-level <level>', 'one of debug, info, warn, error or silent', 'warn')
+    .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))

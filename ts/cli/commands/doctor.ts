@@ -7,14 +7,17 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { describeTlsError } from '../../tls/error-messages.js';
+import { type Highlights, writeHighlighted } from '../colour.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { formatTable, type Io, writeResult } from '../io.js';
+import { formatTable, type Io } from '../io.js';
 import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 /** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
 const DISCOVERED_NODES_MAX = 256;
+
+const HIGHLIGHTS: Highlights = { green: /^ok\b/, yellow: /^WARNING/, red: /^CRITICAL/, bold: /^ {2}(why|do):/ };
 
 /**
  * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
@@ -101,7 +104,8 @@ function formatDiagnosis({ checks, findings }: Diagnosis): string {
 async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {
   const options = resolveConnection(flags, io);
   const diagnosis = await diagnoseCluster(resolveEndpoints(flags, io), options);
-  await writeResult(io, flags, diagnosis, formatDiagnosis(diagnosis));
+  const text = flags.json === true ? `${JSON.stringify(diagnosis, null, 2)}\n` : formatDiagnosis(diagnosis);
+  await writeHighlighted(io, flags, text, HIGHLIGHTS);
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 

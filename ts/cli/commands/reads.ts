@@ -1,9 +1,10 @@
-// `eraft get` and `eraft scan`.
-import type { Command } from 'commander';
+// `eraft get`, `scan` and `count`.
+import { type Command, Option } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
-import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
-import { formatColumn, type Io, write } from '../io.js';
+import type { Entry, KeyValue, ReadOptions, ScanOptions } from '../../client/key-value.js';
+import { type Highlights, writeHighlighted } from '../colour.js';
+import { asUsageError, type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import { formatColumn, type Io, write, writeResultLine } from '../io.js';
 import {
   addClientFlags,
   addRangeFlags,
@@ -28,18 +29,35 @@ interface ScanFlags extends ReadFlags, RangeFlags {
   readonly reverse?: boolean;
   readonly keysOnly?: boolean;
   readonly snapshot?: boolean;
+  readonly page?: boolean;
+  readonly cursor?: string;
+}
+
+type BinaryEntry = Entry<Uint8Array, Uint8Array>;
+
+const PAGE_ENTRIES_DEFAULT = 100;
+const KEY_HIGHLIGHTS: Highlights = { cyan: /^[^\t\n]+(?=\t)/ };
+const CONSISTENCY_FLAG = [
+  '--consistency <linearizable|stale>',
+  'read consistency: linearizable reads the latest data; stale reads the replica on the contacted node',
+  'linearizable',
+] as const;
+
+export function entryToJson({ key, value, revision, ttlMs }: BinaryEntry, keysOnly = false) {
+  return { key: toJsonBytes(key), value: keysOnly ? undefined : toJsonBytes(value), revision, ttlMs };
+}
+
+export async function reportMissingKey(keyText: string, io: Io): Promise<ExitCode> {
+  await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist\n`);
+  return EXIT.notFound;
 }
 
 function addReadFlags(command: Command): Command {
   return addClientFlags(command)
-    .option(
-      '--consistency <kind>',
-      'read consistency: linearizable reads the latest data; stale reads the replica on the contacted node',
-      'linearizable',
-    )
+    .option(...CONSISTENCY_FLAG)
     .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
-    .option('--json', 'print JSON, including the revision')
+    .option('--json', 'print JSON, including the revision and the remaining TTL')
     .option('--hex-key', 'parse key arguments as hexadecimal');
 }
 
@@ -59,13 +77,9 @@ async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode>
   const options = parseReadOptions(flags);
   const key = keyFromArgument(keyText, flags.hexKey);
   const entry = await withClient(flags, io, (client) => client.getEntry(key, options));
-  if (entry === undefined) {
-    await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist\n`);
-    return EXIT.notFound;
-  }
+  if (entry === undefined) return reportMissingKey(keyText, io);
   if (encoding === 'json') {
-    const json = { key: toJsonBytes(entry.key), value: toJsonBytes(entry.value), revision: entry.revision };
-    await write(io.stdout, `${JSON.stringify(json)}\n`);
+    await write(io.stdout, `${JSON.stringify(entryToJson(entry))}\n`);
   } else if (encoding === 'text') {
     await write(io.stdout, entry.value);
     if (io.stdout.isTTY === true) await write(io.stdout, '\n');
@@ -88,25 +102,55 @@ function parseScanOptions(flags: ScanFlags): ScanOptions {
  * Prints one line per entry: the key, a tab and the value. Newlines are escaped only on a terminal, so programs should
  * use --json for data that contains them.
  */
-async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
+function printEntries(entries: readonly BinaryEntry[], flags: ScanFlags, io: Io): Promise<boolean> {
   const encoding = outputEncodingFromOptions(flags);
+  const lines = entries.map((entry) => {
+    if (encoding === 'json') return `${JSON.stringify(entryToJson(entry, flags.keysOnly))}\n`;
+    const columns = flags.keysOnly === true ? [entry.key] : [entry.key, entry.value];
+    return `${columns.map((bytes) => formatColumn(io.stdout, bytes, encoding)).join('\t')}\n`;
+  });
+  return writeHighlighted(io, flags, lines.join(''), KEY_HIGHLIGHTS);
+}
+
+async function printPage(client: KeyValue, options: ScanOptions, flags: ScanFlags, io: Io): Promise<void> {
+  const { entries, cursor } = await client
+    .scan({ limit: PAGE_ENTRIES_DEFAULT, ...options, cursor: flags.cursor })
+    .page();
+  if (flags.json === true) {
+    const page = { entries: entries.map((entry) => entryToJson(entry, flags.keysOnly)), cursor };
+    await write(io.stdout, `${JSON.stringify(page)}\n`);
+    return;
+  }
+  await printEntries(entries, flags, io);
+  if (cursor !== undefined) await write(io.stderr, `eraft: for the next page, repeat with --cursor ${cursor}\n`);
+}
+
+async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
+  outputEncodingFromOptions(flags); // rejects conflicting flags before connecting
   const options = parseScanOptions(flags);
   await withClient(flags, io, async (client) => {
-    for await (const page of client.scan(options).pages()) {
-      const lines = page.map(({ key, value, revision }) => {
-        if (encoding === 'json') {
-          const valueField = flags.keysOnly === true ? {} : { value: toJsonBytes(value) };
-          return JSON.stringify({ key: toJsonBytes(key), ...valueField, revision });
-        }
-        const columns = flags.keysOnly === true ? [key] : [key, value];
-        return columns.map((bytes) => formatColumn(io.stdout, bytes, encoding)).join('\t');
-      });
-      if (lines.length > 0) await write(io.stdout, `${lines.join('\n')}\n`);
-      if (io.stdout.destroyed) return;
-    }
+    if (flags.page === true || flags.cursor !== undefined) return printPage(client, options, flags, io);
+    for await (const entries of client.scan(options).pages()) if (!(await printEntries(entries, flags, io))) return;
   }).catch((error: unknown) => {
-    throw explainForbiddenRange(error, flags);
+    throw explainForbiddenRange(asUsageError(error, 'scan'), flags);
   });
+  return EXIT.ok;
+}
+
+/** Counts the keys of a range by scanning them without their values. */
+export async function countKeys(client: KeyValue, flags: ScanFlags): Promise<number> {
+  let total = 0;
+  try {
+    for await (const keys of client.scan({ ...parseScanOptions(flags), keysOnly: true }).pages()) total += keys.length;
+  } catch (error) {
+    throw explainForbiddenRange(error, flags);
+  }
+  return total;
+}
+
+async function count(flags: ScanFlags, io: Io): Promise<ExitCode> {
+  const total = await withClient(flags, io, (client) => countKeys(client, flags));
+  await writeResultLine(io, flags, { count: total }, String(total));
   return EXIT.ok;
 }
 
@@ -118,6 +162,18 @@ export function addReadCommands(program: Command, io: Io, run: (action: CommandA
     .option('--limit <number>', 'print at most this many entries')
     .option('--reverse', 'scan in descending key order')
     .option('--keys-only', 'omit the values')
-    .option('--snapshot', 'read all entries from one point-in-time snapshot')
+    .option('--page', `print one page of --limit entries (default ${PAGE_ENTRIES_DEFAULT}), and the cursor of the next`)
+    .option('--cursor <cursor>', 'print the page at this cursor, from a scan of the same range and direction')
+    .addOption(
+      new Option('--snapshot', 'read all entries from one point-in-time snapshot').conflicts(['page', 'cursor']),
+    )
     .action((flags: ScanFlags) => run(() => scan(flags, io)));
+  addRangeFlags(
+    addClientFlags(program.command('count').description('print the number of keys, or of those in a range')),
+  )
+    .option(...CONSISTENCY_FLAG)
+    .option('--snapshot', 'count the keys of one point-in-time snapshot')
+    .option('--json', 'print JSON')
+    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .action((flags: ScanFlags) => run(() => count(flags, io)));
 }

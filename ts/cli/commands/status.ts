@@ -4,20 +4,29 @@
 // group, the Raft group that stores the cluster's metadata. `shards` is absent from a status until the first split.
 
 import type { Command } from 'commander';
-import { formatBytes, formatCount } from '../../base/format.js';
+import { formatBytes, formatCount, formatIdList } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
+import { assessGroups } from '../../doctor/group-health.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
 import { parseClusterStatus } from '../../proto/status.js';
+import { type Highlights, writeError, writeHighlighted } from '../colour.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { formatTable, type Io, write, writeResult } from '../io.js';
+import { formatTable, type Io, write } from '../io.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
 import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints, withClient } from './client-options.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
+
+const HIGHLIGHTS: Highlights = {
+  bold: /^(id|shard) {2}.*/,
+  green: /(?<= {2})leader(?= {2})/,
+  yellow: /^node \d.*/,
+  red: /\b(UNREACHABLE|UNAVAILABLE|NONE|no leader)\b/,
+};
 
 const COLUMNS = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied', 'log', 'store'];
 /**
@@ -228,15 +237,29 @@ async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<C
   }
 }
 
+/** Says which part of the cluster cannot serve requests. Returns undefined if every group has a quorum and a leader. */
+export function describeOutage(status: ClusterStatus): string | undefined {
+  if (status.clusterId === '') return 'the cluster has not formed yet';
+  const { metaGroup, shards } = assessGroups(status);
+  const ids = shards.filter((shard) => shard !== metaGroup && shard.leader === null).map(({ id }) => id);
+  if (ids.length > 0) return `no quorum or no leader in ${formatIdList('shard', ids)}`;
+  return metaGroup.leader === null ? 'the cluster has no quorum or no leader' : undefined;
+}
+
 async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
   const clusterStatus =
     (await fetchStatusOverHttp(flags, io)) ?? (await withClient(flags, io, (client) => client.status()));
-  await writeResult(io, flags, clusterStatus, formatStatus(clusterStatus));
-  return EXIT.ok;
+  const text = flags.json === true ? `${JSON.stringify(clusterStatus, null, 2)}\n` : formatStatus(clusterStatus);
+  await writeHighlighted(io, flags, text, HIGHLIGHTS);
+  const outage = describeOutage(clusterStatus);
+  if (outage === undefined) return EXIT.ok;
+  writeError(io, `eraft: ${outage}; eraft doctor explains why\n`);
+  return EXIT.failure;
 }
 
 export function addStatusCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  addClientFlags(program.command('status').description('show the role and replication progress of every node'))
+  addClientFlags(program.command('status'))
+    .description('show the role and replication progress of every node; exits with 1 if a shard is unavailable')
     .option('--json', 'print JSON')
     .action((flags: ClientFlags) => run(() => status(flags, io)));
 }

@@ -4,8 +4,9 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
-import { formatColumn, type Io, write } from '../io.js';
+import { type Highlights, writeHighlighted } from '../colour.js';
+import { asUsageError, type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { formatColumn, type Io } from '../io.js';
 import {
   addClientFlags,
   addRangeFlags,
@@ -24,6 +25,8 @@ interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
   readonly initial?: boolean;
   readonly cursor?: string;
 }
+
+const HIGHLIGHTS: Highlights = { green: /^put/, red: /^delete/, yellow: /^(ready|reset)/ };
 
 /** A disconnection is reported only after this long, so that a normal failover to another node stays silent. */
 const OUTAGE_NOTICE_MS = 2_000;
@@ -57,11 +60,9 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
     reportOutages(client, io);
     try {
       for await (const batch of client.watch(options).batches())
-        if (!(await write(io.stdout, formatBatch(batch, encoding, io)))) return;
+        if (!(await writeHighlighted(io, flags, formatBatch(batch, encoding, io), HIGHLIGHTS))) return;
     } catch (error) {
-      if (error instanceof TypeError || error instanceof RangeError)
-        throw new UsageError('invalid watch options', error.message, 'eraft watch --help lists the options');
-      throw key === undefined ? explainForbiddenRange(error, flags) : error;
+      throw asUsageError(key === undefined ? explainForbiddenRange(error, flags) : error, 'watch');
     }
   });
   return EXIT.ok;
@@ -86,7 +87,7 @@ export function addWatchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--cursor <cursor>', 'resume after this cursor, taken from earlier --json output')
     .option('--hex', 'print bytes in hexadecimal')
     .option('--base64', 'print bytes as base64')
-    .option('--json', 'print a line of JSON for each batch of changes, with revisions and the cursor')
+    .option('--json', 'print a line of JSON for each batch of changes, with revisions, TTLs and the cursor')
     .option('--hex-key', 'parse key arguments as hexadecimal')
     .action((key: string | undefined, flags: WatchFlags) => run(() => watch(key, flags, io)));
 }

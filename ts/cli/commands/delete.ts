@@ -1,0 +1,106 @@
+// `eraft delete`: deletes one key, or a range of keys after a confirmation.
+import { createInterface } from 'node:readline';
+import type { Command } from 'commander';
+import { formatCount } from '../../base/format.js';
+import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
+import { type Io, write, writeResultLine } from '../io.js';
+import {
+  addClientFlags,
+  addRangeFlags,
+  type ClientFlags,
+  keyFromArgument,
+  type RangeFlags,
+  rangeFromOptions,
+  resolveEndpoints,
+  withClient,
+} from './client-options.js';
+import { countKeys } from './reads.js';
+
+interface DeleteFlags extends ClientFlags, RangeFlags {
+  readonly all?: boolean;
+  readonly yes?: boolean;
+}
+
+/** Returns the range flags that are set, with their values. */
+function boundsOf({ prefix, from, to }: RangeFlags): (readonly [flag: string, value: string])[] {
+  const bounds = Object.entries({ '--prefix': prefix, '--from': from, '--to': to });
+  return bounds.flatMap(([flag, value]) => (value === undefined ? [] : [[flag, value] as const]));
+}
+
+function validateSelection(key: string | undefined, flags: DeleteFlags): void {
+  const bounds = boundsOf(flags);
+  const selections = [key !== undefined, bounds.length > 0, flags.all === true].filter(Boolean).length;
+  if (selections !== 1) {
+    throw new UsageError(
+      selections === 0 ? 'nothing to delete' : 'a key, a range and --all cannot be combined',
+      'delete needs exactly one selection of keys',
+      'specify a key, a range (--prefix, --from, --to), or --all',
+    );
+  }
+  // An unset shell variable makes a bound empty if it is quoted, and makes the next option the bound if it is not.
+  for (const [flag, value] of bounds) {
+    if (value === '') throw invalidValue(flag, value, 'it is empty', 'specify a bound, or --all to delete every key');
+    if (value.startsWith('--'))
+      throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
+  }
+}
+
+/** Asks a question on the terminal. Any answer but yes declines, and so does the end of the input. */
+async function confirm(question: string, io: Io): Promise<boolean> {
+  await write(io.stderr, `${question} [y/N] `);
+  const lines = createInterface({ input: io.stdin });
+  const { value: answer = '' } = await lines[Symbol.asyncIterator]().next();
+  lines.close();
+  return /^y(es)?$/i.test(answer.trim());
+}
+
+async function reportDeleted(
+  result: { count: number; revision?: number },
+  flags: DeleteFlags,
+  io: Io,
+): Promise<ExitCode> {
+  await writeResultLine(io, flags, result, `deleted ${formatCount(result.count, 'key')}`);
+  return EXIT.ok;
+}
+
+async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
+  const range = flags.all === true ? { gte: '' } : rangeFromOptions(flags);
+  if (flags.yes !== true && !(io.stdin.isTTY === true && io.stderr.isTTY === true)) {
+    throw new UsageError(
+      'deleting a range of keys needs a confirmation',
+      'there is no terminal on which to ask',
+      'check the range with eraft count, and add --yes',
+    );
+  }
+  return withClient(flags, io, async (client) => {
+    if (flags.yes !== true) {
+      const count = await countKeys(client, flags);
+      if (count === 0) return reportDeleted({ count }, flags, io);
+      const bounds = boundsOf(flags).map(([flag, value]) => `${flag} ${JSON.stringify(value)}`);
+      const keys = `${formatCount(count, 'key')} (${bounds.join(' ') || 'ALL keys'})`;
+      if (!(await confirm(`Delete ${keys} on ${resolveEndpoints(flags, io).join(',')}?`, io))) {
+        await write(io.stderr, 'eraft: cancelled; nothing was deleted\n');
+        return EXIT.failure;
+      }
+    }
+    return reportDeleted(await client.deleteRange(range), flags, io);
+  });
+}
+
+async function remove(keyText: string | undefined, flags: DeleteFlags, io: Io): Promise<ExitCode> {
+  validateSelection(keyText, flags);
+  if (keyText === undefined) return deleteRange(flags, io);
+  const key = keyFromArgument(keyText, flags.hexKey);
+  const { revision, previous } = await withClient(flags, io, (client) => client.delete(key, { previous: true }));
+  return reportDeleted({ revision, count: previous === undefined ? 0 : 1 }, flags, io);
+}
+
+export function addDeleteCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+  addRangeFlags(addClientFlags(program.command('delete').alias('del').argument('[key]')))
+    .description('delete a key or a range of keys, and print how many existed')
+    .option('--all', 'delete every key')
+    .option('-y, --yes', 'delete a range without asking; required without a terminal')
+    .option('--json', 'print JSON')
+    .option('--hex-key', 'parse key arguments as hexadecimal')
+    .action((key: string | undefined, flags: DeleteFlags) => run(() => remove(key, flags, io)));
+}
