@@ -50,6 +50,7 @@ test('the limits in docs/internals/protocol.md equal the limits in the code', ()
     key: `${formatCount(LIMITS.keyBytesMax)} bytes, at least 1`,
     value: `${LIMITS.valueBytesMax / MiB} MiB`,
     'headers of a CommandBatch': formatCount(LIMITS.batchCommandsMax),
+    'countIs conditions of a CommandBatch': formatCount(LIMITS.transactionRangesMax),
     'deleteRange commands of a CommandBatch': formatCount(LIMITS.batchRangesMax),
     'bytes of a CommandBatch': `${LIMITS.batchBytesMax / MiB} MiB`,
     'keys of a ReadBatch': formatCount(LIMITS.readKeysMax),

@@ -24,6 +24,21 @@ const ITEM_HEADER_BYTES = 24;
  */
 const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
+/** Read set items with this state or a higher one are gaps: locked ranges, whose end is in the item's value. */
+const GAP_STATE = 4;
+/** Sorts after every hex string. */
+const UNBOUNDED = 'g';
+
+/** A half-open range of hex keys: one key, a gap, or the range of a command. */
+interface Span {
+  readonly first: string;
+  readonly end: string;
+  readonly isKey: boolean;
+}
+
+const keySpan = (key: string): Span => ({ first: key, end: `${key}00`, isKey: true });
+const rangeSpan = (first: string, end: string): Span => ({ first: first || '00', end: end || UNBOUNDED, isKey: false });
+
 /** The group's state at a batch's position in the log. */
 export interface ApplyContext {
   readonly group: number;
@@ -43,9 +58,9 @@ export function isCrossShard({ flags }: DecodedCommand): boolean {
 export class TxnLockModel {
   readonly #group: number;
   /** The locked keys, by lock id. */
-  readonly #locked: Map<string, readonly string[]>;
+  readonly #locked: Map<string, readonly Span[]>;
   /** The keys of each imported read set and the term of the import, by lock id. */
-  readonly #imported = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
+  readonly #imported = new Map<string, { readonly keys: readonly Span[]; readonly term: number }>();
 
   /** @param parent - The parent's model at the split. The child inherits its locks. */
   constructor(group: number, parent?: TxnLockModel) {
@@ -58,31 +73,31 @@ export class TxnLockModel {
    * have been imported in this term, and only a batch with a cross-shard command may use it.
    */
   canAccessKeys(command: DecodedCommand, inCrossShardBatch: boolean, { range, term }: ApplyContext): boolean {
-    if (command.key.length === 0) return true; // the command has no key
-    const [{ kind }, key] = [command, hex(command.key)];
-    if (!containsKey(range, key))
+    const imported = [...this.#imported.values()].flatMap((lock) =>
+      inCrossShardBatch && lock.term === term ? lock.keys : [],
+    );
+    if (command.kind === COMMAND.countIs) {
+      const span = rangeSpan(hex(command.key), hex(command.value));
       return (
-        inCrossShardBatch &&
-        [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key))
-      );
-    if (kind === COMMAND.deleteRange) {
-      const end = hex(command.value); // a range deletion stores its end key as the value
-      return (
-        (range.end === '' || end <= range.end) &&
-        !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end)
+        (inCrossShardBatch ? isCovered(span, range, imported) : isWithin(span, range)) && !this.#isLocked(span, range)
       );
     }
-    return NEVER_BLOCKED_KINDS.includes(kind) || !this.#lockedKeys.includes(key);
+    if (command.key.length === 0) return true; // the command has no key
+    const [{ kind }, key] = [command, hex(command.key)];
+    if (!containsKey(range, key)) return imported.some(({ first, isKey }) => isKey && first === key);
+    if (kind === COMMAND.deleteRange) {
+      const span = rangeSpan(key, hex(command.value)); // a range deletion stores its end key as the value
+      return isWithin(span, range) && !this.#isLocked(span, range);
+    }
+    return NEVER_BLOCKED_KINDS.includes(kind) || !this.#isLocked(keySpan(key), range);
   }
 
   /** Applies one command of an accepted batch. Returns false if the command has no effect. */
   apply({ kind, key, value, number }: DecodedCommand, revision: number, { range, term }: ApplyContext): boolean {
     const lockId = (): string => hex(value.subarray(0, LOCK_ID_BYTES));
     if (kind === COMMAND.prepare) {
-      const keys = decodeLockRequests(value)
-        .map((requestedKey) => hex(fromLatin1(requestedKey)))
-        .filter((requestedKey) => containsKey(range, requestedKey));
-      if (keys.some((requestedKey) => this.#lockedKeys.includes(requestedKey))) return false;
+      const keys = requestedSpans(value).filter((span) => isWithin(span, range));
+      if (keys.some((span) => this.#isLocked(span, range))) return false;
       this.#locked.set(encodeLockId(this.#group, number, revision), keys);
     } else if (kind === COMMAND.import)
       this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
@@ -93,12 +108,42 @@ export class TxnLockModel {
       if (number < revision && decodeTxnPayloadHeader(value).count === 0) this.#locked.delete(lockId());
     }
     // Expiring a locked key has no effect.
-    return kind !== COMMAND.expire || !this.#lockedKeys.includes(hex(key));
+    return kind !== COMMAND.expire || !this.#isLocked(keySpan(hex(key)), range);
   }
 
-  get #lockedKeys(): readonly string[] {
-    return [...this.#locked.values()].flat();
+  /** Ignores the parts of locks that a split has moved out of `range`. */
+  #isLocked(span: Span, range: ShardRange): boolean {
+    return (
+      !range.system &&
+      [...this.#locked.values()].flat().some((locked) => {
+        const all = [locked, span, rangeSpan(range.start, range.end)];
+        return all.every(({ first }) => all.every(({ end }) => first < end));
+      })
+    );
   }
+}
+
+function isWithin({ first, end }: Span, range: ShardRange): boolean {
+  return !range.system && first >= range.start && end <= (range.end || UNBOUNDED);
+}
+
+/** Returns whether the imported keys and gaps make up exactly the part of a span that is outside `range`. */
+function isCovered({ first, end }: Span, range: ShardRange, imported: readonly Span[]): boolean {
+  let next: string | undefined = first;
+  while (next !== undefined && next < end)
+    next = containsKey(range, next)
+      ? range.end || UNBOUNDED
+      : imported.find((item) => item.first === next && item.end <= end)?.end;
+  return next !== undefined;
+}
+
+function requestedSpans(lockRequests: Uint8Array): Span[] {
+  const { keys, gaps } = decodeLockRequests(lockRequests);
+  const gapEnds = new Map(gaps);
+  return keys.map((key) => {
+    const [first, end] = [hex(fromLatin1(key)), gapEnds.get(key)];
+    return end === undefined ? keySpan(first) : rangeSpan(first, hex(fromLatin1(end)));
+  });
 }
 
 function encodeLockId(participant: number, coordinator: number, revision: number): string {
@@ -110,13 +155,14 @@ function encodeLockId(participant: number, coordinator: number, revision: number
 }
 
 /** Returns the keys of a read set. An item's header has the key length at byte 2 and the value length at byte 4. */
-function keysOfReadSet(readSet: Uint8Array): string[] {
+function keysOfReadSet(readSet: Uint8Array): Span[] {
   const view = new DataView(readSet.buffer, readSet.byteOffset, readSet.length);
-  const keys: string[] = [];
+  const keys: Span[] = [];
   for (let offset = READ_SET_HEADER_BYTES; offset < readSet.length; ) {
     const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
-    keys.push(hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)));
+    const [key, isGap] = [hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)), view.getUint8(offset) >= GAP_STATE];
     offset = end + view.getUint32(offset + 4, true);
+    keys.push(isGap ? rangeSpan(key, hex(readSet.subarray(end, offset))) : keySpan(key));
   }
   return keys;
 }

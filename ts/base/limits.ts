@@ -25,6 +25,11 @@ export const LIMITS = {
    * The maximum number of range deletions in a batch. Each may scan `deleteRangeKeysMax` keys and delay other writes.
    */
   batchRangesMax: 16,
+  /**
+   * The maximum number of ranges that a transaction checks. More fail with `ERAFT_BATCH_TOO_LARGE`. Checking them may
+   * read 64 MiB, counting each key, its value and 256 bytes. Beyond that, it can fail with `ERAFT_OUT_OF_RANGE`.
+   */
+  transactionRangesMax: 64,
   /** The maximum encoded size of a batch. */
   batchBytesMax: 2 * MiB,
   /** The maximum size of a log entry, which holds the batches that a leader collected in one event-loop turn. */

@@ -20,7 +20,7 @@ import {
 } from '../proto/shard-map.js';
 import { abortError, Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
-import { EMPTY_RANGE, type Range } from './range.js';
+import { EMPTY_RANGE, type Range, rangeAfterShard } from './range.js';
 import { readTimeoutError } from './reads/call.js';
 
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
@@ -93,6 +93,18 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     // The end is exclusive, so a shard that starts exactly there is outside the range.
     const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
     return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
+  }
+
+  /** Returns the shard in which the range starts, and all further shards that it reaches. */
+  shardsOf(range: Range): Shard[] {
+    const shards: Shard[] = [];
+    let rest = range;
+    do {
+      const shard = this.shardForKey(rest.first);
+      shards.push(shard);
+      rest = rangeAfterShard(rest, shard, /* reverse */ false);
+    } while (rest !== EMPTY_RANGE);
+    return shards;
   }
 
   /** Returns true if the map still has this shard with the same group and range. */

@@ -23,3 +23,8 @@ export function batchTooLarge(size: number, sizeMax: number, unit: 'bytes' | 'co
   const message = `the call needs a batch of ${size} ${unit}, but the limit is ${sizeMax}; split it into smaller calls`;
   return new EraftError('ERAFT_BATCH_TOO_LARGE', message, unit === 'bytes' ? { bytes: size, bytesMax: sizeMax } : {});
 }
+
+export function tooManyRanges(count: number, countMax: number): EraftError {
+  const message = `the transaction checks ${count} ranges, but the limit is ${countMax} (transactionRangesMax); use fewer, wider ranges`;
+  return new EraftError('ERAFT_BATCH_TOO_LARGE', message);
+}

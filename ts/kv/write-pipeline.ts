@@ -4,7 +4,7 @@ import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
-import { COMMAND, hasCommandKind } from '../proto/command-batch.js';
+import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -62,8 +62,9 @@ export class WritePipeline {
     const budget = pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget;
     const commandCount = this.admit(frame, pending, budget);
     if (commandCount === 0) return false;
-    pending.deletesRange = hasCommandKind(frameBody(frame), RANGE_DELETION);
-    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount);
+    const body = frameBody(frame);
+    pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
+    this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount, countRangeConditions(body));
     // Requests are matched to batches by position, so a request whose batch the replica did not take must not be added.
     this.#unproposed.push(pending);
     // From here on, the write may be applied even if the request fails.

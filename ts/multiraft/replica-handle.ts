@@ -79,7 +79,7 @@ export interface ReplicaHandle extends ReplicaView {
    * Copies the validated batch `bytes[start, end)` into the next log entry, and schedules the replica.
    * `ReplicaListener.onProposed` or `onNotProposed` reports the outcome.
    */
-  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void;
+  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount?: number): void;
   /** Discards the batches that still wait for a log entry, and returns their number. They are never reported. */
   abandonBatches(): number;
   /** Makes the commands of the next entry receive revisions above `revision`, by skipping revisions if necessary. */

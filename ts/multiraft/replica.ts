@@ -529,8 +529,8 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options.scheduler.schedule(this);
   }
 
-  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
-    this.#proposals.add(bytes, start, end, commandCount);
+  proposeBatch(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount?: number): void {
+    this.#proposals.add(bytes, start, end, commandCount, rangeCount);
     // Delayed commands need no turn of their own: the event that ends the delay causes one.
     if (this.#shouldDelayProposals) this.#options.scheduler.enqueue(this);
     else this.#options.scheduler.schedule(this);

@@ -41,9 +41,9 @@ export const COMMAND = {
   valueIs: 17,
   exists: 18,
   absent: 19,
-  countIs: 22,
   uses: 20,
   unchanged: 21,
+  countIs: 22,
   journal: 32,
   prepare: 33,
   import: 34,
@@ -313,6 +313,19 @@ export interface DecodedCommand {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly number: number;
+}
+
+/** Returns whether the command's key and value are the start and the exclusive end of a range. */
+export function isRangeKind(kind: number): boolean {
+  return kind === COMMAND.deleteRange || kind === COMMAND.countIs;
+}
+
+/** Returns the number of range conditions in a batch, without decoding the commands. */
+export function countRangeConditions(body: Uint8Array): number {
+  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  let found = 0;
+  for (let i = 0; i < count; i++) if (body[start + i * COMMAND_HEADER_BYTES] === COMMAND.countIs) found++;
+  return found;
 }
 
 /** Returns whether a command or sub-command has one of `kinds`, without decoding the commands. */

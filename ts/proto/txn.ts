@@ -7,13 +7,15 @@
 
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { KeyedMap } from '../base/keyed-hash.js';
-import { COMMAND, COMMAND_FLAG, decodeCommands } from './command-batch.js';
+import { UINT32_MAX } from '../base/limits.js';
+import { COMMAND, COMMAND_FLAG, countRangeConditions, decodeCommands } from './command-batch.js';
 import { malformed } from './table-reader.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;
 export const PAYLOAD_HEADER_BYTES = 28;
-const LOCK_REQUEST_HEADER_BYTES = 3;
+/** Takes the place of the `WANTS` bits in the lock request for a gap. */
+const GAP_TAG = 4;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 
@@ -47,7 +49,7 @@ export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, number> {
   const keys = new KeyedMap<string, number>();
   const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
   for (const { kind, flags, key } of decodeCommands(body)) {
-    if (key.length === 0) continue;
+    if (key.length === 0 || kind === COMMAND.countIs) continue;
     const offset = key.byteOffset - body.byteOffset;
     const latin1Key = bytes.toString('latin1', offset, offset + key.length);
     keys.set(latin1Key, (keys.get(latin1Key) ?? 0) | wantsOf(kind, flags));
@@ -55,28 +57,64 @@ export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, number> {
   return keys;
 }
 
+/** A non-empty range whose keys are counted until they exceed `count`. An empty `end` means unbounded. */
+export interface CountedRange {
+  readonly first: string;
+  readonly end: string;
+  readonly count: number;
+}
+
+/** Returns the non-empty ranges of a batch's conditions. @throws ERAFT_BAD_REQUEST */
+export function decodeBatchRanges(body: Uint8Array): CountedRange[] {
+  if (countRangeConditions(body) === 0) return [];
+  return decodeCommands(body)
+    .filter(({ kind }) => kind === COMMAND.countIs)
+    .map(({ key, value, number }) => ({ first: toLatin1(key) || '\0', end: toLatin1(value), count: number }))
+    .filter(({ first, end }) => end === '' || first < end);
+}
+
 /**
- * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. Each key is encoded as `| wants
- * u8 | length u16 | key |`.
+ * Encodes the value of a prepare command, with as many of the sorted `keys` as fit. A key in `gaps` stands for the range
+ * that starts there (kv/txn/lock-plan.ts). `decode_lock_requests` in payload.rs describes the format.
  */
-export function encodeLockRequests(keys: readonly string[], wants: (key: string) => number): Buffer {
+export function encodeLockRequests(
+  keys: readonly string[],
+  wants: (key: string) => number,
+  gaps?: KeyedMap<string, CountedRange>,
+): Buffer {
   let text = '';
   for (const key of keys) {
     if (text.length > LOCK_REQUESTS_BYTES_MAX) break;
-    text += String.fromCharCode(wants(key), key.length & 0xff, key.length >> 8) + key;
+    const gap = gaps?.get(key);
+    text += String.fromCharCode(gap === undefined ? wants(key) : GAP_TAG) + u16Text(key.length) + key;
+    if (gap === undefined) continue;
+    const count = Math.min(gap.count, UINT32_MAX);
+    text += u16Text(gap.end.length) + gap.end + u16Text(count & 0xffff) + u16Text(count >>> 16);
   }
   return fromLatin1(text);
 }
 
-export function decodeLockRequests(value: Uint8Array): string[] {
-  const [text, keys] = [toLatin1(value), [] as string[]];
-  // `offset` is the start of a key. The two bytes before it hold the key's length.
-  for (let offset = LOCK_REQUEST_HEADER_BYTES; offset < text.length; ) {
-    const end = offset + text.charCodeAt(offset - 2) + (text.charCodeAt(offset - 1) << 8);
-    keys.push(text.slice(offset, end));
-    offset = end + LOCK_REQUEST_HEADER_BYTES;
+function u16Text(number: number): string {
+  return String.fromCharCode(number & 0xff, number >> 8);
+}
+
+/** Decodes the value of a prepare command. `keys` includes the first key of each gap. */
+export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [first: string, end: string][] } {
+  const [text, keys, gaps] = [toLatin1(value), [] as string[], [] as [string, string][]];
+  let offset = 0;
+  const readKey = (): string => {
+    const start = offset + 2;
+    offset = start + (value[start - 2] ?? 0) + ((value[start - 1] ?? 0) << 8);
+    return text.slice(start, offset);
+  };
+  while (offset < text.length) {
+    const [tag, key] = [value[offset++], readKey()];
+    keys.push(key);
+    if (tag !== GAP_TAG) continue;
+    gaps.push([key, readKey()]);
+    offset += 4; // the count
   }
-  return keys;
+  return { keys, gaps };
 }
 
 /**

@@ -118,7 +118,7 @@ fn fuzz_batch(bytes: &mut [u8]) -> bool {
             commands
                 .by_ref()
                 .take(sub_command_count)
-                .filter(|sub_command| !sub_command.key.is_empty())
+                .filter(|part| !part.key.is_empty() || part.kind == kind::COUNT_IS)
                 .count(),
             sub_command_count
         );
@@ -252,7 +252,8 @@ pub(crate) fn sample_batches() -> Samples {
         build_batch(
             0,
             &[
-                (TRANSACT, 2, "", "", 0),
+                (TRANSACT, 3, "", "", 0),
+                (COUNT_IS, 0, "", "u", 1),
                 (REVISION_IS, 0, "a", "", 7),
                 (VALUE_IS, 0, "t", "1", 0),
             ],

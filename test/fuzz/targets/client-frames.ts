@@ -43,6 +43,7 @@ import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../t
 import { readI64, readU64, TableReader } from '../../../ts/proto/table-reader.js';
 import {
   decodeBatchKeys,
+  decodeBatchRanges,
   decodeLockRequests,
   decodeTxnPayloadHeader,
   emptyWriteSet,
@@ -114,7 +115,7 @@ export const CLIENT_FRAMES: Target = {
   }),
   'batch-keys': {
     samples: WRITES.map(frameBody),
-    decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)]],
+    decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)], decodeBatchRanges(body)],
   },
   'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => WANTS.value)], decode: decodeLockRequests },
   'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },

@@ -6,7 +6,7 @@
 import { decodeBatchKind } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
-import { decodeBatchKeys } from '../../../ts/proto/txn.js';
+import { decodeBatchKeys, decodeBatchRanges } from '../../../ts/proto/txn.js';
 import { type AppliedCommand, GroupModel, type RequestedKeys } from './model.js';
 
 /** The key range [first, end). An empty `end` means that the range has no upper bound. */
@@ -53,7 +53,12 @@ export class FakeCluster {
    * keys are moved to it, the batch is executed there, and the keys are moved back.
    */
   #executeCrossShard(coordinator: GroupModel, frame: Uint8Array): Uint8Array {
-    const keys = [...decodeBatchKeys(frameBody(frame)).keys()];
+    const keys = new Set(decodeBatchKeys(frameBody(frame)).keys());
+    for (const { first, end } of decodeBatchRanges(frameBody(frame)))
+      for (const entry of [...this.groups.values()].flatMap(({ state }) => [...state.values()])) {
+        const key = entry.key.toString('latin1');
+        if (key >= first && (end === '' || key < end)) keys.add(key);
+      }
     const participantOf = (key: string): GroupModel => this.groups.get(this.groupOf(key)) ?? coordinator;
     for (const key of keys) moveKey(key, participantOf(key), coordinator);
     const response = coordinator.handle(frame);

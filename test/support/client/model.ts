@@ -14,6 +14,7 @@ import {
   decodeBatchKind,
   decodeBatchSummary,
   decodeCommands,
+  isRangeKind,
 } from '../../../ts/proto/command-batch.js';
 import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
@@ -173,7 +174,7 @@ export class GroupModel {
 
   #ownsCommandKeys({ kind, key, value }: DecodedCommand): boolean {
     if (kind === COMMAND.transact) return true; // its conditions and operations are checked separately
-    return this.owns(kind === COMMAND.deleteRange ? { first: key, end: value } : { keys: [key] });
+    return this.owns(isRangeKind(kind) ? { first: key, end: value } : { keys: [key] });
   }
 
   /** Returns the results of the commands. A batch of only plain puts and deletes (blind writes) has no results. */
@@ -233,7 +234,7 @@ export class GroupModel {
   }
 
   #storedEntryFor(command: DecodedCommand): StoredEntry | undefined {
-    return this.state.get(hex(command.key));
+    return command.kind === COMMAND.countIs ? undefined : this.state.get(hex(command.key));
   }
 
   #apply(state: State, command: DecodedCommand, revision: number): CommandResultFields {
@@ -336,6 +337,8 @@ function countTopLevel(commands: readonly DecodedCommand[]): number {
 }
 
 function conditionHolds(state: State, condition: DecodedCommand): boolean {
+  if (condition.kind === COMMAND.countIs)
+    return entriesInRange(state, condition.key, condition.value).length === condition.number;
   const entry = state.get(hex(condition.key));
   if (condition.kind === COMMAND.revisionIs) return (entry?.revision ?? 0) === condition.number;
   if (condition.kind === COMMAND.valueIs) return entry?.value.equals(condition.value) === true;

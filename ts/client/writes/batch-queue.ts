@@ -13,6 +13,7 @@ import {
   type DecodedCommand,
   decodeCommands,
   EMPTY_BATCH_BYTES,
+  isRangeKind,
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
@@ -21,7 +22,7 @@ import { BufferPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
-import { batchTooLarge, keyEmpty, keyTooLarge, valueTooLarge } from '../size-errors.js';
+import { batchTooLarge, keyEmpty, keyTooLarge, tooManyRanges, valueTooLarge } from '../size-errors.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
 /** The `queuePosition` of a batch of lock renewals, which is ahead of all others. */
@@ -55,6 +56,7 @@ export class QueuedBatch implements WriteLocation {
   pendingCallCount = 0;
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
+  rangeConditionCount = 0;
   /** The buffer into which new calls are encoded. Undefined once the batch is dequeued and accepts no more calls. */
   scratch: CommandBuffer | undefined;
   #frame: Buffer | undefined;
@@ -213,6 +215,8 @@ export class WriteQueue {
     if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
+    const rangeCount = commands.length === 1 ? 0 : commands.filter(({ kind }) => kind === COMMAND.countIs).length;
+    if (rangeCount > LIMITS.transactionRangesMax) throw tooManyRanges(rangeCount, LIMITS.transactionRangesMax);
     call.firstHeader = scratch.headerCount;
     const dataOffset = scratch.dataBytes;
     try {
@@ -223,18 +227,21 @@ export class WriteQueue {
     }
     call.headerCount = scratch.headerCount - call.firstHeader;
     call.dataBytes = scratch.dataBytes - dataOffset;
-    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headerCount <= this.#batchCommandsMax();
+    const fits =
+      scratch.batchBytes <= LIMITS.batchBytesMax &&
+      scratch.headerCount <= this.#batchCommandsMax() &&
+      batch.rangeConditionCount + rangeCount <= LIMITS.transactionRangesMax;
     if (!fits) scratch.rollBack(call.firstHeader, dataOffset);
     else if (isDeleteRange) batch.deleteRangeCount++;
+    else batch.rangeConditionCount += rangeCount;
     return fits;
   }
 
   #encodeOne(scratch: CommandBuffer, command: Command): void {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
-    // A deleteRange carries its end key in `value`, and a Redis command carries its arguments there.
-    const valueLimit =
-      kind === COMMAND.deleteRange ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
+    // A range carries its end key in `value`, and a Redis command carries its arguments there.
+    const valueLimit = isRangeKind(kind) ? keyBytesMax : kind === COMMAND.redis ? LIMITS.batchBytesMax : valueBytesMax;
     // Reject oversized input before copying it. A string's UTF-8 size can exceed its length, so the sizes are checked
     // again after encoding.
     if (key.length > keyBytesMax) throw keyTooLarge(key.length, keyBytesMax);
@@ -245,7 +252,7 @@ export class WriteQueue {
     const valueBytes = scratch.lastValueBytes();
     if (keyBytes > keyBytesMax) throw keyTooLarge(keyBytes, keyBytesMax);
     if (valueBytes > valueLimit) throw valueTooLarge(valueBytes, valueLimit);
-    if (keyBytes === 0 && kind !== COMMAND.deleteRange && kind !== COMMAND.transact) throw keyEmpty();
+    if (keyBytes === 0 && !isRangeKind(kind) && kind !== COMMAND.transact) throw keyEmpty();
   }
 
   /** Returns the batch that accepts new calls, and starts one if necessary. */

@@ -125,7 +125,9 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
   }
   if (status === COMMAND_STATUS.overLimit) {
     const crossShardCause =
-      operation === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
+      operation === 'transaction'
+        ? ', or the transaction reads more than 64 MiB, or more than 32 MiB of values from other shards'
+        : '';
     throw new EraftError(
       'ERAFT_OUT_OF_RANGE',
       `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value)${crossShardCause}; nothing was changed`,

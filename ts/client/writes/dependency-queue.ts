@@ -3,6 +3,8 @@
 //
 // - The keys of the waiting writes, and of the unfinished writes outside the plain pipelines (see router.ts). Keys with
 //   equal hashes are treated as one key, which only adds ordering.
+// - The ranges in the conditions of those writes. A range cannot be compared with hashes, so a write that has one
+//   follows all earlier writes to the range's shards.
 // - *Barriers*, which cover a key range: the old range of a shard that has split, until its pipeline has drained, and
 //   the range that an unfinished deleteRange may still delete.
 //
@@ -15,10 +17,10 @@
 // Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
 //          write is routed while the queue `isOutdated`.
 // Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
-import type { Bytes } from '../../base/bytes.js';
+import { type Bytes, compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
-import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, isRangeKind } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import type { Lane } from '../pipeline.js';
@@ -49,6 +51,8 @@ export interface LocatedWrite {
   readonly call: WriteCall;
   readonly commands: readonly Command[];
   readonly hashes: readonly number[];
+  /** The ranges of its conditions. */
+  readonly ranges: readonly Range[];
   readonly shards: readonly Shard[];
   /**
    * The default coordinator. For a `transact` command, it is the shard with the highest Raft group id; for other
@@ -61,12 +65,21 @@ export interface LocatedWrite {
 export function locateWrite(shardMap: ClientShardMap, call: WriteCall, commands: readonly Command[]): LocatedWrite {
   const hashes: number[] = [];
   const shards: Shard[] = [];
-  for (const { key } of commands) {
-    // The `transact` command that starts a transaction has no key.
-    if (key.length === 0) continue;
-    const shard = shardMap.shardForKey(key);
-    hashes.push(hashKey(key));
+  const ranges: Range[] = [];
+  const addShard = (shard: Shard): void => {
     if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
+  };
+  for (const command of commands) {
+    if (command.kind === COMMAND.countIs) {
+      const range = rangeOf(command);
+      if (range.end.length === 0 || compareBytes(range.first, range.end) < 0) ranges.push(range);
+      shardMap.shardsOf(range).forEach(addShard);
+    }
+    // The `transact` command that starts a transaction has no key.
+    else if (command.key.length > 0) {
+      hashes.push(hashKey(command.key));
+      addShard(shardMap.shardForKey(command.key));
+    }
   }
   // A write without any key goes to the lowest shard.
   const [first = shardMap.shardForKey('')] = shards;
@@ -75,6 +88,7 @@ export function locateWrite(shardMap: ClientShardMap, call: WriteCall, commands:
     call,
     commands,
     hashes,
+    ranges,
     shards,
     coordinator: isFirstKeyCoordinator ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first),
   };
@@ -95,7 +109,14 @@ interface TrackedWrite {
   readonly call: WriteCall;
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
+  readonly ranges: readonly Range[];
   readonly pipeline: PipelineState;
+}
+
+/** The tracked writes of one pipeline, in order, and the union of their ranges if they have any. */
+interface PipelineWrites {
+  readonly writes: TrackedWrite[];
+  ranges?: RangeSet | undefined;
 }
 
 interface DeletionBarrier {
@@ -114,13 +135,15 @@ export class DependencyQueue implements WriteLocation {
   /** The waiting writes, in call order. They count towards the backlog. */
   #waiting = new Map<WriteCall, readonly Command[]>();
   readonly #waitingKeyHashes = new Set<number>();
-  /** The groups that serve the keys of `#waitingKeyHashes`. */
+  #waitingRanges: RangeSet | undefined;
+  /** The groups that serve `#waitingKeyHashes` and `#waitingRanges`. */
   readonly #waitingGroups = new Set<number>();
   /** The groups in which all further writes wait for a deletion. */
   readonly #closedGroups = new Set<number>();
   /** The writes in pipelines other than the plain ones, in the order in which they entered them. */
   #tracked: TrackedWrite[] = [];
   #trackedByKeyHash = new Map<number, TrackedWrite[]>();
+  #trackedByPipeline = new Map<PipelineState, PipelineWrites>();
   /** The pipelines whose shard has split. */
   readonly #splitBarriers = new Set<PipelineState>();
   readonly #deletionBarriers = new Map<WriteCall, DeletionBarrier>();
@@ -139,7 +162,7 @@ export class DependencyQueue implements WriteLocation {
   /** True if a new write can depend only on writes in the plain pipelines. Every write checks this. */
   get isClear(): boolean {
     return (
-      this.#tracked.length + this.#waitingKeyHashes.size + this.#splitBarriers.size + this.#deletionBarriers.size === 0
+      this.#tracked.length + this.#waitingGroups.size + this.#splitBarriers.size + this.#deletionBarriers.size === 0
     );
   }
 
@@ -170,7 +193,7 @@ export class DependencyQueue implements WriteLocation {
   }
 
   /** Keeps later writes behind a write that has to wait. */
-  recordWaiting({ call, commands, hashes, shards }: LocatedWrite, obstacle: Obstacle): void {
+  recordWaiting({ call, commands, hashes, ranges, shards }: LocatedWrite, obstacle: Obstacle): void {
     // The queue does not learn of responses, so every `release` retries the write.
     if (obstacle === 'responses') this.#mayRelease = true;
     if (obstacle === 'deletion in shard')
@@ -180,12 +203,15 @@ export class DependencyQueue implements WriteLocation {
     else if (commands.length > 1 || obstacle === 'waiting write' || obstacle === 'responses') {
       for (const hash of hashes) this.#waitingKeyHashes.add(hash);
       for (const { group } of shards) this.#waitingGroups.add(group);
+      this.#waitingRanges = addRanges(this.#waitingRanges, ranges);
     }
   }
 
-  #followsWaitingWrite({ call, hashes, coordinator }: LocatedWrite): boolean {
+  #followsWaitingWrite({ call, commands, hashes, ranges, shards, coordinator }: LocatedWrite): boolean {
     // A range cannot be compared with hashes, so a deletion follows all waiting writes of its shard.
     if (call.decoder.deletion !== undefined) return this.#waitingGroups.has(coordinator.group);
+    if (shards.some((shard) => overlapsAny(shard, ranges) && this.#waitingGroups.has(shard.group))) return true;
+    if (anyTouches(commands, this.#waitingRanges)) return true;
     return hashes.some((hash) => this.#waitingKeyHashes.has(hash));
   }
 
@@ -219,9 +245,9 @@ export class DependencyQueue implements WriteLocation {
   }
 
   /** Records a write in any other pipeline, until it has received a response. */
-  track({ call, hashes, shards }: LocatedWrite, pipeline: PipelineState): void {
+  track({ call, hashes, ranges, shards }: LocatedWrite, pipeline: PipelineState): void {
     const { deletion } = call.decoder;
-    if (deletion === undefined) this.#addTracked({ call, hashes, shards, pipeline });
+    if (deletion === undefined) this.#addTracked({ call, hashes, ranges, shards, pipeline });
     else this.#setDeletionBarrier(call, deletion.remaining, /* isDetached */ true);
   }
 
@@ -229,12 +255,13 @@ export class DependencyQueue implements WriteLocation {
    * Returns the pipeline that holds the tracked earlier writes to the same keys, undefined if there are none, or 'wait'
    * if the write cannot be queued after them.
    */
-  pipelineOfEarlierWrites({ call, hashes, coordinator }: LocatedWrite): PipelineState | undefined | 'wait' {
+  pipelineOfEarlierWrites(write: LocatedWrite): PipelineState | undefined | 'wait' {
+    const { call, hashes, coordinator } = write;
     if (call.decoder.deletion !== undefined)
       return this.#hasTrackedWriteIn(coordinator, call.order) ? 'wait' : undefined;
     let pipeline: PipelineState | undefined;
-    for (const hash of hashes) {
-      const earlier = this.#unfinishedWrites(hash)?.at(-1);
+    const lastByKey = hashes.map((hash) => this.#unfinishedWrites(hash)?.at(-1));
+    for (const earlier of lastByKey.concat(this.#lastByRange(write))) {
       if (earlier === undefined) continue;
       // A settled call here has timed out or was aborted, but may still be applied. The last condition is true if the
       // earlier writes are in two different pipelines.
@@ -243,6 +270,22 @@ export class DependencyQueue implements WriteLocation {
       pipeline = earlier.pipeline;
     }
     return pipeline;
+  }
+
+  /** Returns the last earlier write of each pipeline that `write` must follow because one of the two has a range. */
+  #lastByRange({ call, commands, ranges }: LocatedWrite): TrackedWrite[] {
+    const found: TrackedWrite[] = [];
+    for (const { writes, ranges: trackedRanges } of this.#trackedByPipeline.values()) {
+      const isInTrackedRange = anyTouches(commands, trackedRanges);
+      if (ranges.length === 0 && !isInTrackedRange) continue;
+      const conflicts = (earlier: TrackedWrite): boolean =>
+        (isInTrackedRange && earlier.ranges.length > 0) || earlier.shards.some((shard) => overlapsAny(shard, ranges));
+      const last = writes.findLast(
+        (earlier) => earlier.call.order < call.order && earlier.call.mayStillApply && conflicts(earlier),
+      );
+      if (last !== undefined) found.push(last);
+    }
+    return found;
   }
 
   #hasTrackedWriteIn(range: Range, beforeOrder: number): boolean {
@@ -267,6 +310,9 @@ export class DependencyQueue implements WriteLocation {
 
   #addTracked(tracked: TrackedWrite): void {
     this.#tracked.push(tracked);
+    const ofPipeline = this.#trackedByPipeline.get(tracked.pipeline) ?? { writes: [] };
+    if (ofPipeline.writes.push(tracked) === 1) this.#trackedByPipeline.set(tracked.pipeline, ofPipeline);
+    ofPipeline.ranges = addRanges(ofPipeline.ranges, tracked.ranges);
     // Append to the key's list, or create the list.
     for (const hash of tracked.hashes)
       if (!this.#trackedByKeyHash.get(hash)?.push(tracked)) this.#trackedByKeyHash.set(hash, [tracked]);
@@ -278,6 +324,7 @@ export class DependencyQueue implements WriteLocation {
     this.#tracked = [];
     // After `clear`, V8 would keep the finished writes alive until the next major garbage collection.
     this.#trackedByKeyHash = new Map();
+    this.#trackedByPipeline = new Map();
     for (const tracked of kept) this.#addTracked(tracked);
   }
 
@@ -323,6 +370,7 @@ export class DependencyQueue implements WriteLocation {
     this.#mayRelease = false;
     this.#waitingKeyHashes.clear();
     this.#waitingGroups.clear();
+    this.#waitingRanges = undefined;
     this.#closedGroups.clear();
     this.#deletedRanges = new RangeSet();
     // A waiting deletion sets its barrier again when it is routed. The others take effect at their place in the order.
@@ -391,8 +439,29 @@ export class DependencyQueue implements WriteLocation {
   }
 }
 
-function touches({ kind, key, value }: Command, ranges: RangeSet): boolean {
-  if (kind === COMMAND.deleteRange) return ranges.overlaps({ first: Buffer.from(key), end: Buffer.from(value) });
+function rangeOf({ key, value }: Command): Range {
+  return { first: Buffer.from(key), end: Buffer.from(value) };
+}
+
+function overlapsAny(shard: Shard, ranges: readonly Range[]): boolean {
+  return ranges.some((range) => overlaps(shard, range));
+}
+
+/** Creates the set for its first range, so that writes need no range lookups until then. */
+function addRanges(set: RangeSet | undefined, ranges: readonly Range[]): RangeSet | undefined {
+  if (ranges.length === 0) return set;
+  const union = set ?? new RangeSet();
+  for (const range of ranges) union.add(range);
+  return union;
+}
+
+function anyTouches(commands: readonly Command[], ranges: RangeSet | undefined): boolean {
+  return ranges !== undefined && commands.some((command) => touches(command, ranges));
+}
+
+function touches(command: Command, ranges: RangeSet): boolean {
+  const { kind, key } = command;
+  if (isRangeKind(kind)) return ranges.overlaps(rangeOf(command));
   return key.length > 0 && ranges.contains(Buffer.from(key));
 }
 

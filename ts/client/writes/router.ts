@@ -132,7 +132,14 @@ export class WriteRouter {
     if (deletion === undefined) return locateWrite(this.#shardMap, call, commands);
     const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
     deletion.startShard(shard);
-    return { call, commands: [deletion.commandFor(shard)], hashes: [], shards: [shard], coordinator: shard };
+    return {
+      call,
+      commands: [deletion.commandFor(shard)],
+      hashes: [],
+      ranges: [],
+      shards: [shard],
+      coordinator: shard,
+    };
   }
 
   /**

@@ -87,7 +87,8 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
 function commandPermission({ kind, key, value }: DecodedCommand): Permission {
   if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
   if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
-  // The `value` of a `deleteRange` command is the end of its range.
+  // The `value` of these two commands is the end of their range.
+  if (kind === COMMAND.countIs) return { right: 'read', keys: { first: key, end: value } };
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 

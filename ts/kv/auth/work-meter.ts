@@ -1,4 +1,5 @@
-// Charges range deletions and appends to a user's quota. Their work is known only from their results.
+// Charges range deletions and appends to a user's quota. Their work is known only from their results. Range
+// conditions are charged in advance, for the keys that they may count.
 import { toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
@@ -7,6 +8,7 @@ import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-bat
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
+import { decodeBatchRanges } from '../../proto/txn.js';
 import type { Caller } from './access-control.js';
 import { KEY_WORK } from './quota.js';
 
@@ -26,8 +28,10 @@ export class WorkMeter {
   onRequest(frame: Uint8Array): void {
     if (frame[0] !== FRAME.write) return;
     const body = frameBody(frame);
-    if (!isSystemRequest(FRAME.write, body) && hasCommandKind(body, METERED_KINDS))
-      this.#pending.add(readRequestId(frame), meteredKindsOf(body));
+    if (isSystemRequest(FRAME.write, body)) return;
+    for (const { count } of decodeBatchRanges(body))
+      this.#caller.chargeWorkToQuota(KEY_WORK * Math.min(Math.max(count, 0) + 1, LIMITS.deleteRangeKeysMax));
+    if (hasCommandKind(body, METERED_KINDS)) this.#pending.add(readRequestId(frame), meteredKindsOf(body));
   }
 
   onResponse(frame: Uint8Array): void {

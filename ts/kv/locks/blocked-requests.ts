@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
+import { COMMAND, decodeBatchSummary, decodeCommands, isRangeKind } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
@@ -191,12 +191,12 @@ function lockRequestOf(frame: Uint8Array, priority: LockPriority): LockRequest {
   if (frame[0] === FRAME.read) return new LockRequest('read', priority, decodeReadKeys(body).map(toLatin1).sort());
   if (frame[0] === FRAME.scan) {
     const { first, end } = decodeScanRequest(body);
-    return new LockRequest('read', priority, [], [rangeOf(first, end)]);
+    return new LockRequest('read', priority, [toLatin1(first)], [rangeOf(first, end)]);
   }
   const commands = decodeCommands(body);
   const ranges = commands.flatMap(({ kind, key, value }): KeyRange[] => {
-    // The `value` of a `deleteRange` is the end of its range. A `journal` command writes keys that extend `key`.
-    if (kind === COMMAND.deleteRange) return [rangeOf(key, value)];
+    if (isRangeKind(kind)) return [rangeOf(key, value)];
+    // A `journal` command writes keys that extend `key`.
     return kind === COMMAND.journal ? [[toLatin1(key), `${toLatin1(key)}\xff`]] : [];
   });
   return new LockRequest('write', priority, commands.map(({ key }) => toLatin1(key)).sort(), ranges);

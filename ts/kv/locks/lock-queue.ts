@@ -32,7 +32,10 @@ export type KeyRange = readonly [first: string, end: string];
 export class LockRequest {
   /** Sorted in ascending order. */
   readonly keys: readonly string[];
-  /** The key ranges that the request reads or writes, in addition to `keys`. A transaction lock has none. */
+  /**
+   * The key ranges that the request reads, writes or locks. The first key of each must also be in `keys`, because
+   * `overlaps` relies on one of two overlapping ranges containing the start of the other.
+   */
   readonly ranges: readonly KeyRange[];
   /**
    * A transaction's lock conflicts with every overlapping request. An ordinary read or write conflicts only with such

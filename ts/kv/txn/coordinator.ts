@@ -14,11 +14,12 @@ import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { decodeBatchKeys, encodeLockRequests, WANTS } from '../../proto/txn.js';
-import { type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
+import { type CountedRange, decodeBatchKeys, decodeBatchRanges, encodeLockRequests, WANTS } from '../../proto/txn.js';
+import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
+import { type LockPlan, planRangeLocks } from './lock-plan.js';
 import {
   type AttemptEffect,
   type AttemptEvent,
@@ -49,6 +50,7 @@ interface CrossShardBatch {
   readonly session: number;
   /** Maps each key to its `WANTS` bits. Decoded on the first attempt. */
   keys?: KeyedMap<string, number>;
+  readonly ranges: readonly CountedRange[];
   /** The start time in the batch's lock priority. It stays the same in all attempts. */
   readonly startedAtUnixMs: number;
   /** Infinity until the first attempt. An attempt that ends in a moving lock queue does not count. */
@@ -61,11 +63,9 @@ interface CrossShardBatch {
   blockingShard?: number;
 }
 
-interface RunningAttempt {
+interface RunningAttempt extends LockPlan {
   readonly machine: LockAttempt;
   readonly batches: readonly CrossShardBatch[];
-  /** The union of the batches' `keys`. */
-  readonly keys: KeyedMap<string, number>;
   readonly term: number;
   readonly priority: LockPriority;
   readonly batchingDeadline: number;
@@ -120,6 +120,7 @@ export class Coordinator implements ResponseInterceptor {
       frame: copySlice(frame, 0, frame.length),
       pending,
       session,
+      ranges: decodeBatchRanges(frameBody(frame)),
       startedAtUnixMs: this.#deps.lockQueue.unixMs(),
       firstAttemptAt: Number.POSITIVE_INFINITY,
       nextAttemptAt: 0,
@@ -223,7 +224,7 @@ export class Coordinator implements ResponseInterceptor {
   #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
     const { lockQueue, replica, steps } = this.#deps;
     for (const batch of batches) batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
-    const keys = keysOf(batches);
+    const { keys, gaps } = this.#planLocks(batches);
     const keysByGroup = new Map<number, string[]>();
     for (const key of keys.keys().sort()) {
       const group = steps.groupOf(key);
@@ -233,9 +234,10 @@ export class Coordinator implements ResponseInterceptor {
     }
     const oldest = batches.reduce((a, b) => (a.startedAtUnixMs <= b.startedAtUnixMs ? a : b));
     const attempt: RunningAttempt = {
-      machine: new LockAttempt(replica.groupId, keysByGroup),
+      machine: new LockAttempt(replica.groupId, keysByGroup, gaps),
       batches,
       keys,
+      gaps,
       term: replica.term,
       priority: lockQueue.nextPriority(oldest.startedAtUnixMs),
       batchingDeadline: now + BATCHING_MS_MAX,
@@ -247,6 +249,11 @@ export class Coordinator implements ResponseInterceptor {
     if (leaderless !== undefined) this.#dispatch(attempt, { type: 'failed', group: leaderless });
     do this.#dispatch(attempt, { type: 'requestNext' });
     while (attempt.machine.hasUnrequestedShard);
+  }
+
+  #planLocks(batches: readonly CrossShardBatch[]): LockPlan {
+    const [keys, ranges] = [keysOf(batches), batches.flatMap((batch) => batch.ranges)];
+    return ranges.length === 0 ? { keys } : planRangeLocks(keys, ranges, this.#deps.steps.shardStarts);
   }
 
   /** The only entry for an attempt's events. An event that an effect raises synchronously waits for its turn. */
@@ -282,7 +289,12 @@ export class Coordinator implements ResponseInterceptor {
   #lockLocal(attempt: RunningAttempt, keys: readonly string[]): void {
     const { clock, lockQueue, replica, steps } = this.#deps;
     const group = replica.groupId;
-    const request = new LockRequest('lock', attempt.priority, keys);
+    const gaps: KeyRange[] = [];
+    for (const key of keys) {
+      const gap = attempt.gaps?.get(key);
+      if (gap !== undefined) gaps.push([key, gap.end]);
+    }
+    const request = new LockRequest('lock', attempt.priority, keys, gaps);
     attempt.localLock = request;
     const wound = (): void => {
       if (attempt.localLock === request) this.#dispatch(attempt, { type: 'wounded', group });
@@ -310,7 +322,7 @@ export class Coordinator implements ResponseInterceptor {
 
   #prepare(attempt: RunningAttempt, group: number, keys: readonly string[], mayReadValues: boolean): void {
     const allowed = WANTS.existence | (mayReadValues ? WANTS.value : 0);
-    const lockRequests = encodeLockRequests(keys, (key) => (attempt.keys.get(key) ?? 0) & allowed);
+    const lockRequests = encodeLockRequests(keys, (key) => (attempt.keys.get(key) ?? 0) & allowed, attempt.gaps);
     const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
     const step = { kind: COMMAND.prepare, key: keys[0] ?? '', value, number: this.#deps.replica.groupId };
     this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type: 'prepared', group, result }));
@@ -350,7 +362,7 @@ export class Coordinator implements ResponseInterceptor {
     const jitter = random();
     const requeued = batches.filter((batch) => {
       if (isQueueMoving) batch.firstAttemptAt = Number.POSITIVE_INFINITY;
-      else if ([...(batch.keys?.keys() ?? [])].some(isInBlockingShard))
+      else if (this.#planLocks([batch]).keys.keys().some(isInBlockingShard))
         return this.#backOff(batch, blockingShard, jitter);
       return true;
     });

@@ -65,7 +65,8 @@ export class Participant implements ResponseInterceptor {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
     const step = { kind: COMMAND.prepare, key: toLatin1(key), value: keys, number: coordinator };
     const frame = encodeStep(this.#replica.groupId, step);
-    const lockRequest = new LockRequest('lock', priority, decodeLockRequests(keys));
+    const requested = decodeLockRequests(keys);
+    const lockRequest = new LockRequest('lock', priority, requested.keys, requested.gaps);
     this.#pendingPrepares.set(pending, lockRequest);
     this.#awaitedSteps.set(pending, { type: 'prepare', lockRequest, coordinator });
     pending.interceptWith(this);

@@ -17,6 +17,7 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import { decodeTxnPayloadHeader, emptyWriteSet } from '../../proto/txn.js';
+import { type LockPlan, lastKeyOf } from './lock-plan.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
@@ -110,13 +111,15 @@ interface ShardKeys {
 export class LockAttempt {
   #state: 'locking' | 'proposed' | 'failed' = 'locking';
   readonly #coordinator: number;
+  readonly #gaps: LockPlan['gaps'];
   readonly #shards: ShardKeys[] = [];
   /** The lock names passed to `requestAbort`. A read set that arrives later for one of them is dropped. */
   readonly #abortRequestedLocks = new Set<string>();
   #readSetBytes = 0;
 
-  /** @param keysByGroup - The sorted keys in each shard. */
-  constructor(coordinator: number, keysByGroup: ReadonlyMap<number, string[]>) {
+  /** @param keysByGroup - The sorted keys in each shard, including the first key of each of the `gaps`. */
+  constructor(coordinator: number, keysByGroup: ReadonlyMap<number, string[]>, gaps?: LockPlan['gaps']) {
+    this.#gaps = gaps;
     this.#coordinator = coordinator;
     for (const [group, keys] of keysByGroup)
       this.#shards.push({ group, keys, requestedKeys: keys, locks: [], state: 'unrequested' });
@@ -175,7 +178,9 @@ export class LockAttempt {
       return shard.state === 'released' ? this.#request(shard) : this.#fail(shard.group, result === 'queueMoving');
     const { requestedKeys } = shard;
     const [firstKey = ''] = requestedKeys;
-    const lastKey = requestedKeys[readSet.count - 1] ?? firstKey;
+    const lastLocked = requestedKeys[readSet.count - 1] ?? firstKey;
+    const lastGap = this.#gaps?.get(lastLocked);
+    const lastKey = lastGap === undefined ? lastLocked : lastKeyOf(lastGap);
     const { revision, bytes, name, count } = readSet;
     const lock = { revision, bytes, name, count, coordinator: this.#coordinator, firstKey, lastKey };
     if (shard.state === 'released') return [{ type: 'abort', lock }, ...this.#request(shard)];

@@ -52,6 +52,11 @@ export class StepSender {
     return this.#cluster.shardMap.shardOf(key)?.group ?? 0;
   }
 
+  /** The first key of each shard. */
+  get shardStarts(): string[] {
+    return this.#cluster.shardMap.shards.map(({ start }) => start);
+  }
+
   /** Returns whether this node knows the group's leader. */
   hasLeader(group: number): boolean {
     return Boolean(this.#cluster.shardMap.find(group)?.leader || this.#cluster.find(group)?.leader);

@@ -30,6 +30,8 @@ export class Proposals {
   #activeSlab: Slab;
   #drainedSlab: Slab; // holds the records that `drain` returned in this turn
   #records: PendingRecord[] = [];
+  /** The number of range conditions in the last of `#records`. */
+  #rangeCount = 0;
 
   constructor(bufferPool: BufferPool) {
     this.#internalSlab = new Slab(bufferPool);
@@ -46,12 +48,22 @@ export class Proposals {
     return this.#activeSlab.used;
   }
 
-  /** Adds the batch `bytes[start, end)`, which the caller must have validated. */
-  add(bytes: Uint8Array, start: number, end: number, commandCount: number): void {
+  /**
+   * Adds the batch `bytes[start, end)`, which the caller must have validated.
+   *
+   * @param rangeCount - The batch's range conditions. A record holds a limited number, because each may have to skip
+   *   many deleted keys, and the state machine yields only between records.
+   */
+  add(bytes: Uint8Array, start: number, end: number, commandCount: number, rangeCount = 0): void {
     const length = end - start;
     const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
     let record = this.#records.at(-1);
-    if (record === undefined || record.end - record.start + paddedLength > LIMITS.entryBytesMax) {
+    this.#rangeCount += rangeCount;
+    if (
+      record === undefined ||
+      this.#rangeCount > LIMITS.transactionRangesMax ||
+      record.end - record.start + paddedLength > LIMITS.entryBytesMax
+    ) {
       const offset = this.#activeSlab.allocate(RECORD_HEADER_BYTES);
       record = {
         slab: this.#activeSlab,
@@ -61,6 +73,7 @@ export class Proposals {
         batchCount: 0,
       };
       this.#records.push(record);
+      this.#rangeCount = rangeCount;
     }
     const offset = this.#activeSlab.allocate(paddedLength);
     const slabBytes = this.#activeSlab.bytes;

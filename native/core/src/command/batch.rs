@@ -9,7 +9,7 @@ use super::BatchError;
 use super::error::malformed;
 use super::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX,
-    SESSION_WINDOW, VALUE_BYTES_MAX,
+    SESSION_WINDOW, TRANSACTION_RANGES_MAX, VALUE_BYTES_MAX,
 };
 use crate::bytes::{u32_at, u64_at};
 use crate::generated::command::eraft::command as fbs;
@@ -237,6 +237,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     let mut sub_commands = SubCommandState::default();
     let mut data_bytes = 0usize;
     let mut delete_range_count = 0usize;
+    let mut range_condition_count = 0usize;
     for header_bytes in batch.headers {
         let header = Header::read(header_bytes);
         check_lengths(&header)?;
@@ -247,6 +248,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         }
         if sub_commands.remaining > 0 {
             check_sub_command(&header, &mut sub_commands)?;
+            range_condition_count += usize::from(header.kind == kind::COUNT_IS);
             continue;
         }
         check_allowed_in_batch(&header, batch)?;
@@ -271,6 +273,15 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
             bytes: data_bytes,
             commands: delete_range_count,
         });
+    }
+    if range_condition_count > TRANSACTION_RANGES_MAX {
+        return Err(BatchError::TooLarge {
+            bytes: data_bytes,
+            commands: range_condition_count,
+        });
+    }
+    if range_condition_count > 0 && batch.system {
+        return malformed("a range condition cannot use system keys");
     }
     if batch.register && (batch.headers.len() != 1 || batch.session != 0) {
         return malformed("a register command must be alone in a batch without a session");
@@ -350,6 +361,8 @@ pub mod kind {
     /// A sub-command of `REDIS`: a key from an earlier Redis WATCH, with the version that it must
     /// still have.
     pub const UNCHANGED: u8 = 21;
+    /// A condition: the range from the key to the value has exactly `number` live keys.
+    pub const COUNT_IS: u8 = 22;
     /// Appends an entry to a numbered list of keys. Increments the counter at the key, and stores
     /// the value under that key followed by the new count.
     pub const JOURNAL: u8 = 32;
@@ -442,6 +455,7 @@ fn check_lengths(header: &Header) -> Result<(), BatchError> {
     // key, which is one byte longer.
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
+        kind::COUNT_IS => (KEY_BYTES_MAX, KEY_BYTES_MAX),
         // A journal command adds an item to a client's numbered list. It increments the counter at
         // its key. The item's key is that key followed by the new count, a u64.
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
@@ -458,7 +472,7 @@ fn check_lengths(header: &Header) -> Result<(), BatchError> {
     }
     if header.value_length > value_max {
         return match header.kind {
-            kind::DELETE_RANGE => Err(BatchError::KeyTooLarge {
+            kind::DELETE_RANGE | kind::COUNT_IS => Err(BatchError::KeyTooLarge {
                 bytes: header.value_length,
             }),
             _ => Err(BatchError::ValueTooLarge {
@@ -611,6 +625,12 @@ fn check_sub_command(
 }
 
 fn check_condition(header: &Header) -> Result<(), BatchError> {
+    if header.kind == kind::COUNT_IS {
+        return match header.number {
+            0..=NUMBER_MAX => Ok(()),
+            _ => malformed("the count of a condition is out of range"),
+        };
+    }
     require_key(header)?;
     match header.kind {
         kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
@@ -673,9 +693,9 @@ fn require_unset(are_unset: bool) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Returns true for `REVISION_IS`, `VALUE_IS`, `EXISTS` and `ABSENT`.
+/// Returns true for `REVISION_IS`, `VALUE_IS`, `EXISTS`, `ABSENT` and `COUNT_IS`.
 fn is_condition(kind: u8) -> bool {
-    (kind::REVISION_IS..=kind::ABSENT).contains(&kind)
+    matches!(kind, kind::REVISION_IS..=kind::ABSENT | kind::COUNT_IS)
 }
 
 /// The size of the length and zero fields before each batch.

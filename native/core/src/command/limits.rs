@@ -9,6 +9,8 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 pub const BATCH_COMMANDS_MAX: usize = 16_384;
 /// The most deleteRange commands in one batch.
 pub const BATCH_RANGES_MAX: usize = 16;
+/// The most countIs conditions in one batch, and so in one transaction.
+pub const TRANSACTION_RANGES_MAX: usize = 64;
 pub const BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The largest payload of a Raft log entry.
 pub const ENTRY_BYTES_MAX: usize = 4 * 1024 * 1024;

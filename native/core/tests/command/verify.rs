@@ -447,7 +447,7 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
         let mut has_seen_write = false;
         for _ in 0..command.sub_command_count {
             let sub_command = commands.next().expect("a sub-command");
-            prop_assert!(!sub_command.key.is_empty());
+            prop_assert!(!sub_command.key.is_empty() || sub_command.kind == kind::COUNT_IS);
             if sub_command.is_condition() {
                 prop_assert!(!has_seen_write);
             } else {

@@ -23,6 +23,7 @@ use crate::store::StoreError;
 use crate::store::expiry::ttl::{expire, touch};
 use crate::store::txn::cross_shard::{KeyOwnership, route_writes};
 use crate::store::txn::lock_table::TxnLocks;
+use crate::store::txn::range_condition::count_holds;
 use crate::store::txn::{coordinator, participant};
 use crate::store::watch::change_log::ChangeCapture;
 
@@ -230,8 +231,10 @@ impl<'a> CommandDispatcher<'a> {
                     outcome = rejection;
                 }
                 if outcome.status == OK {
-                    failed_condition_count +=
-                        u16::from(!self.condition_holds(&sub_command, condition_count)?);
+                    match self.condition_holds(&sub_command, condition_count)? {
+                        Ok(holds) => failed_condition_count += u16::from(!holds),
+                        Err(rejection) => outcome = rejection,
+                    }
                     condition_count += 1;
                 }
             } else if failed_condition_count == 0 && outcome.status == OK {
@@ -291,11 +294,20 @@ impl<'a> CommandDispatcher<'a> {
     }
 
     /// Checks one condition. If it fails, adds a result with the key's current revision and value.
+    /// Returns a rejection if a range is too large to count.
     fn condition_holds(
         &mut self,
         condition: &Command<'_>,
         condition_index: u16,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Result<bool, Outcome>, StoreError> {
+        if condition.kind == kind::COUNT_IS {
+            let (data, term) = (&mut self.data, self.term);
+            let holds = count_holds(data, &self.ranges, self.txn_locks, term, condition)?;
+            if matches!(holds, Ok(false)) {
+                self.results.push_failed_condition(condition_index, None);
+            }
+            return Ok(holds);
+        }
         // Reads the key, and charges the size of its value to the cost budget.
         let current = self.data.read_and_charge(condition.key)?;
         // `current` locates the value, in RocksDB or in the overlay of unwritten changes. `entry`
@@ -315,7 +327,7 @@ impl<'a> CommandDispatcher<'a> {
             self.results.push_failed_condition(condition_index, entry);
             self.results.set_last_number(self.data.ttl_ms(&current));
         }
-        Ok(condition_holds)
+        Ok(Ok(condition_holds))
     }
 
     /// Executes one cross-shard command, and consumes its sub-commands from `sub_commands`. These
@@ -360,7 +372,9 @@ impl<'a> CommandDispatcher<'a> {
             // Take no new locks once the log entry has used up its budget. The other steps still
             // run, because they lead to the release of existing locks.
             kind::PREPARE if is_budget_used_up => None,
-            kind::PREPARE => participant::prepare(data, locks, self.group, command, revision)?,
+            kind::PREPARE => {
+                participant::prepare(data, &self.ranges, locks, self.group, command, revision)?
+            }
             kind::IMPORT => coordinator::import(locks, self.group, self.term, command, revision),
             kind::DECIDE => coordinator::decide(locks, data.budget, command),
             kind::RESOLVE => participant::resolve(data, locks, command, revision),

@@ -32,10 +32,21 @@ pub(in crate::store) struct Listing {
     pub keys: Vec<Vec<u8>>,
     /// True if the scan passed a row in RocksDB that has expired but is not deleted yet.
     skipped_expired_row: bool,
+    /// True if the scan stopped because the command exceeded its cost budget.
+    is_over_budget: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanMode {
+    Ascending,
+    Descending,
+    /// Ascending, and charges for the values too. RocksDB reads them along with the keys, and
+    /// unlike a deletion, a count can be repeated over the same rows.
+    Counting,
 }
 
 /// Lists and deletes ranges of keys, and remembers which ranges are empty.
-pub(super) struct RangeScanner<'a> {
+pub(in crate::store) struct RangeScanner<'a> {
     pub empty_ranges: &'a mut EmptyRanges,
     pub limits: &'a StoreLimits,
 }
@@ -128,6 +139,46 @@ impl RangeScanner<'_> {
         limit: Option<usize>,
         from_end: bool,
     ) -> Result<Option<Listing>, StoreError> {
+        let keys_max_without_limit = self.limits.delete_range_keys_max;
+        let scan_limit = limit.unwrap_or(keys_max_without_limit + 1); // one extra key detects an overflow
+        let mode = if from_end {
+            ScanMode::Descending
+        } else {
+            ScanMode::Ascending
+        };
+        let found = self.scan(data, first, end, scan_limit, mode)?;
+        let is_within_limit = limit.is_some() || found.keys.len() <= keys_max_without_limit;
+        Ok((is_within_limit && !found.is_over_budget).then_some(found))
+    }
+
+    /// Counts the live keys in the non-empty range `[first, end)`, and stops once they exceed
+    /// `count_max` or the cost budget. Returns the count, and whether the scan reached the end.
+    ///
+    /// Skipped tombstones and expired rows cannot be charged, because replicas skip different ones.
+    /// Instead, the leader limits the range conditions per record (`Proposals.add`).
+    pub fn count_keys(
+        &self,
+        data: &mut StagedData<'_>,
+        first: &[u8],
+        end: &[u8],
+        count_max: u64,
+    ) -> Result<(u64, bool), StoreError> {
+        data.budget.charge_range_key(first); // the seek
+        data.budget.check_call_limit()?;
+        let found = self.scan(data, first, end, count_max as usize + 1, ScanMode::Counting)?;
+        let count = found.keys.len() as u64;
+        Ok((count, count <= count_max && !found.is_over_budget))
+    }
+
+    fn scan(
+        &self,
+        data: &mut StagedData<'_>,
+        first: &[u8],
+        end: &[u8],
+        limit: usize,
+        mode: ScanMode,
+    ) -> Result<Listing, StoreError> {
+        let from_end = mode == ScanMode::Descending;
         let database = data.stored.for_scan()?;
         // Skip the known-empty parts at both ends of the range. The resulting end is never empty.
         let range_to_scan = self.empty_ranges.trim(first, end);
@@ -140,7 +191,6 @@ impl RangeScanner<'_> {
                 Bound::Excluded(end)
             },
         );
-        let keys_max_without_limit = self.limits.delete_range_keys_max;
         let (overlay_keys, lookup) = data.overlay.keys_within(bounds);
         let mut merger = KeyMerger {
             lookup,
@@ -150,17 +200,17 @@ impl RangeScanner<'_> {
             } else {
                 Ordering::Less
             },
-            limit: limit.unwrap_or(keys_max_without_limit + 1), // one extra key detects an overflow
+            limit,
+            charges_values: mode == ScanMode::Counting,
             first_write_of_record: data.first_write_of_record,
             clock: data.clock,
             budget: data.budget,
         };
-        let listing = if from_end {
+        if from_end {
             merger.keys(overlay_keys.rev())
         } else {
             merger.keys(overlay_keys)
-        }?;
-        Ok(listing.filter(|found| limit.is_some() || found.keys.len() <= keys_max_without_limit))
+        }
     }
 }
 
@@ -173,6 +223,7 @@ struct KeyMerger<'m, 'o> {
     /// `Greater` for a descending one.
     earlier_to_later: Ordering,
     limit: usize,
+    charges_values: bool,
     /// The overlay numbers its writes in order. This is the position of the first write of the
     /// current record (Raft log entry).
     first_write_of_record: usize,
@@ -182,13 +233,14 @@ struct KeyMerger<'m, 'o> {
 }
 
 impl<'o> KeyMerger<'_, 'o> {
-    /// Returns the first `limit` live keys, or `None` if the command exceeds its cost budget.
+    /// Returns the first `limit` live keys, or fewer if the command exceeds its cost budget.
     fn keys(
         &mut self,
         overlay_keys: impl Iterator<Item = &'o [u8]>,
-    ) -> Result<Option<Listing>, StoreError> {
+    ) -> Result<Listing, StoreError> {
         let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
         let (mut keys, mut skipped_expired_row) = (Vec::new(), false);
+        let mut is_over_budget = false;
         while keys.len() < self.limit {
             // Compare the next key of each side. A side that has no more keys comes last.
             let overlay_first = self.earlier_to_later;
@@ -212,15 +264,22 @@ impl<'o> KeyMerger<'_, 'o> {
                 if !is_live && position >= self.first_write_of_record {
                     self.budget.charge_skipped_key(key);
                 }
-                is_live.then_some(key)
+                let value = self
+                    .lookup
+                    .value_bytes(self.lookup.writes()[position].value);
+                is_live.then_some(key).zip(value)
             } else {
-                let key = self.stored.live_key(self.clock)?;
-                skipped_expired_row |= key.is_none();
-                key
+                let entry = self.stored.live_entry(self.clock)?;
+                skipped_expired_row |= entry.is_none();
+                entry
             };
-            if let Some(key) = found {
+            if let Some((key, value)) = found {
+                if self.charges_values {
+                    self.budget.charge(value.len());
+                }
                 if !self.budget.charge_range_key(key) {
-                    return Ok(None);
+                    is_over_budget = true;
+                    break;
                 }
                 // A long scan moves to the thread for expensive entries.
                 self.budget.check_call_limit()?;
@@ -231,12 +290,15 @@ impl<'o> KeyMerger<'_, 'o> {
             }
         }
         self.stored.check_status()?;
-        Ok(Some(Listing {
+        Ok(Listing {
             keys,
             skipped_expired_row,
-        }))
+            is_over_budget,
+        })
     }
 }
+
+type KeyAndValue<'r> = (&'r [u8], &'r [u8]);
 
 /// Iterates over a range of keys in RocksDB. It strips their prefix, which is the `keyspace` number
 /// under which the group's data is stored.
@@ -273,12 +335,13 @@ impl<'d> StoredKeyIterator<'d> {
         Some(&key[PREFIX_BYTES..])
     }
 
-    /// Returns the current key, unless it has expired by `clock`.
-    fn live_key(&self, clock: ExpiryClock) -> Result<Option<&[u8]>, StoreError> {
+    /// Returns the current key and value, unless it has expired by `clock`.
+    fn live_entry(&self, clock: ExpiryClock) -> Result<Option<KeyAndValue<'_>>, StoreError> {
         let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
             return Ok(None);
         };
-        Ok(StoredValue::parse_if_live(row, clock)?.and(self.key()))
+        let value = StoredValue::parse_if_live(row, clock)?;
+        Ok(self.key().zip(value.map(|value| value.bytes)))
     }
 
     fn advance(&mut self) {

@@ -36,8 +36,22 @@ impl KeyRange {
 
     /// Returns true if all of `[first, end)` is within this range. An empty bound is unbounded.
     pub fn covers(&self, first: &[u8], end: &[u8]) -> bool {
-        let is_end_within = self.end.is_empty() || (!end.is_empty() && end <= &self.end[..]);
-        first >= &self.start[..] && is_end_within
+        first >= &self.start[..] && ends_within(end, &self.end)
+    }
+
+    /// Returns the part of `[first, end)` that is within this range, unless it is empty.
+    pub(in crate::store) fn clip<'k>(
+        &'k self,
+        first: &'k [u8],
+        end: &'k [u8],
+    ) -> Option<(&'k [u8], &'k [u8])> {
+        let first = first.max(&self.start[..]);
+        let end = if ends_within(end, &self.end) {
+            end
+        } else {
+            &self.end
+        };
+        is_before_end(first, end).then_some((first, end))
     }
 
     pub(super) fn contains_keys_of(&self, command: &Command<'_>) -> bool {
@@ -46,8 +60,8 @@ impl KeyRange {
             kind::TRANSACT | kind::REGISTER => true,
             // Without a key, this command only advances the group's replicated clock.
             kind::EXPIRE if command.key.is_empty() => true,
-            // The command deletes the range from `key` to `value`.
-            kind::DELETE_RANGE => self.covers(command.key, command.value),
+            // The command uses the range from `key` to `value`.
+            kind::DELETE_RANGE | kind::COUNT_IS => self.covers(command.key, command.value),
             _ => self.contains(command.key),
         }
     }
@@ -70,6 +84,37 @@ impl KeyRange {
         (parent.end, child.start) = (key.to_vec(), key.to_vec());
         (self.contains(key) && key > &self.start[..]).then_some((parent, child))
     }
+}
+
+/// In this function and the following ones, an end is exclusive, and unbounded if it is empty.
+pub(in crate::store) fn is_before_end(key: &[u8], end: &[u8]) -> bool {
+    end.is_empty() || key < end
+}
+
+pub(in crate::store) fn ends_within(end: &[u8], outer_end: &[u8]) -> bool {
+    outer_end.is_empty() || (!end.is_empty() && end <= outer_end)
+}
+
+/// Returns the end of the range that contains only `key`, which is the next valid key.
+pub(in crate::store) fn key_after(key: &[u8]) -> Vec<u8> {
+    if key.len() < KEY_BYTES_MAX {
+        return [key, &[0]].concat();
+    }
+    match key.iter().rposition(|&byte| byte != u8::MAX) {
+        Some(last) => [&key[..last], &[key[last] + 1]].concat(),
+        None => Vec::new(),
+    }
+}
+
+/// Returns the greatest valid key before `end`.
+pub(in crate::store) fn key_before(end: &[u8]) -> Vec<u8> {
+    let mut key = match end {
+        [prefix @ .., 0] => return prefix.to_vec(),
+        [prefix @ .., last] => [prefix, &[last - 1]].concat(),
+        [] => Vec::new(),
+    };
+    key.resize(KEY_BYTES_MAX, u8::MAX);
+    key
 }
 
 #[cfg(test)]

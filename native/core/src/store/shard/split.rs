@@ -98,7 +98,7 @@ pub(in crate::store) fn plan_split(
         .key_range
         .split(&split.key)
         .expect("the split was validated during execution");
-    let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
+    let (parent_locks, child_locks) = descriptor.txn_locks.split(&parent_range, &child_side);
     let parent_data_keyspace = match parent_range.has_all_keys() {
         // Only the cluster's first split leaves the parent with an unbounded range. The child
         // takes all client keys, with their keyspace. The parent then serves all system keys

@@ -108,6 +108,10 @@ impl KeyOwnership<'_> {
         data: &mut StagedData<'_>,
         command: &Command<'_>,
     ) -> Option<Outcome> {
+        // A range is counted directly in the locks.
+        if command.kind == kind::COUNT_IS {
+            return None;
+        }
         // A put or delete does not read the key, unless it needs the previous value or TTL.
         let is_blind_write = matches!(command.kind, kind::PUT | kind::DELETE)
             && command.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;

@@ -6,7 +6,8 @@
 //! - An *imported* lock is the coordinator's copy of a prepared lock. It also has the keys' values,
 //!   and the transaction's writes to them (the *write set*). The *decide* step makes the write set
 //!   final.
-//! - An *item* is one encoded key with its value (see `payload.rs`).
+//! - An *item* is one encoded key with its value, or a *gap*, a range in which every possible key
+//!   is locked (see `payload.rs`).
 //!
 //! The locks are held in memory. They are also stored in RocksDB, under the group's own key prefix,
 //! whose id is `group_keyspace`. The table and each lock in it are copy-on-write, so that a reader
@@ -29,6 +30,7 @@ use crate::store::apply::results::{Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{PREFIX_BYTES, group_prefix, split_u64, tagged_row_range};
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::shard::key_range::{ends_within, is_before_end};
 use crate::store::{KeyRange, StoreError};
 
 // The tag bytes in the keys of lock rows. The letters are part of the storage format.
@@ -71,7 +73,7 @@ impl TxnLock {
         let latest_items: Vec<_> = items_with_offsets(&keys)
             .map(|(offset, _)| (0, offset))
             .collect();
-        let is_sorted = decode_items(&keys).is_sorted_by(|a, b| a.key < b.key);
+        let is_sorted = decode_items(&keys).is_sorted_by(|a, b| a.is_before(b.key));
         (is_sorted && !latest_items.is_empty()).then(|| TxnLock {
             participant_time,
             term_or_next_chunk,
@@ -80,13 +82,13 @@ impl TxnLock {
         })
     }
 
-    /// Creates a lock that holds only keys, without their values.
-    pub(super) fn from_keys<'k>(
+    /// Creates a lock that holds only keys and gaps, without their values and counts.
+    pub(super) fn from_items<'k>(
         term_or_next_chunk: u64,
-        keys: impl Iterator<Item = &'k [u8]>,
+        items: impl Iterator<Item = TxnItem<'k>>,
     ) -> Option<TxnLock> {
         let mut bytes = Vec::new();
-        keys.for_each(|key| TxnItem::key_only(key).encode_into(&mut bytes));
+        items.for_each(|item| item.without_contents().encode_into(&mut bytes));
         TxnLock::new(/* participant_time */ 0, term_or_next_chunk, bytes)
     }
 
@@ -99,28 +101,50 @@ impl TxnLock {
             .binary_search_by(|location| self.item(location).key.cmp(key))
     }
 
+    /// Finds a key that the transaction may read and write, which excludes the keys in gaps.
     pub(super) fn find(&self, key: &[u8]) -> Option<TxnItem<'_>> {
-        Some(self.item(&self.latest_items[self.search(key).ok()?]))
+        let item = self.item(&self.latest_items[self.search(key).ok()?]);
+        item.gap_end().is_none().then_some(item)
     }
 
-    fn keys_from(&self, first: &[u8]) -> impl Iterator<Item = &[u8]> {
-        // Start at `first`, or at the next higher key if it is not in the lock.
-        let (Ok(from) | Err(from)) = self.search(first);
-        self.latest_items[from..]
-            .iter()
-            .map(|location| self.item(location).key)
+    /// Starts at the item that covers `first`, or else at the next higher one.
+    fn items_from<'l>(&'l self, first: &[u8]) -> impl Iterator<Item = TxnItem<'l>> + use<'l> {
+        let items = &self.latest_items;
+        let from = items.partition_point(|location| self.item(location).is_before(first));
+        items[from..].iter().map(|location| self.item(location))
     }
 
-    /// Returns the lowest and the highest key.
-    fn key_bounds(&self) -> [&[u8]; 2] {
-        [0, self.latest_items.len() - 1].map(|index| self.item(&self.latest_items[index]).key)
+    fn covers(&self, key: &[u8]) -> bool {
+        self.items_from(key)
+            .next()
+            .is_some_and(|item| item.key <= key)
+    }
+
+    /// Returns the lowest and the highest item.
+    fn outer_items(&self) -> [TxnItem<'_>; 2] {
+        [0, self.latest_items.len() - 1].map(|index| self.item(&self.latest_items[index]))
+    }
+
+    /// Returns the part of a prepared lock that is within `key_range`, if there is one.
+    fn clipped_to(&self, key_range: &KeyRange) -> Option<TxnLock> {
+        let items = self
+            .items_from(&[])
+            .filter_map(|item| match item.gap_end() {
+                Some(end) => {
+                    let (first, end) = key_range.clip(item.key, end)?;
+                    Some(TxnItem::gap(first, end))
+                }
+                None => key_range.contains(item.key).then_some(item),
+            });
+        TxnLock::from_items(self.term_or_next_chunk, items).filter(|_| !key_range.system)
     }
 
     pub(super) fn info(&self, lock_id: LockId) -> TxnLockInfo {
+        let [lowest, highest] = self.outer_items();
         TxnLockInfo {
             lock_id: lock_id.0,
             coordinator: lock_id.coordinator(),
-            key_bounds: self.key_bounds().map(<[u8]>::to_vec),
+            key_bounds: [lowest.key.to_vec(), highest.last_key()],
         }
     }
 
@@ -158,8 +182,8 @@ impl TxnLock {
     /// keys, even after a split.
     pub(super) fn to_decided(&self) -> TxnLock {
         // `take` drops the duplicate bound of a lock with a single key.
-        let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
-        let mut decided = TxnLock::from_keys(/* term_or_next_chunk */ 0, key_bounds)
+        let key_bounds = self.outer_items().into_iter().take(self.latest_items.len());
+        let mut decided = TxnLock::from_items(/* term_or_next_chunk */ 0, key_bounds)
             .expect("a lock has at least one key");
         decided.chunks.extend_from_slice(self.write_set());
         decided
@@ -199,16 +223,22 @@ impl TxnLocks {
     /// `revision` can hold back such a write. A lock whose write set is partly applied blocks too,
     /// so that the read does not see half a transaction.
     pub fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
-        self.locks_blocking(revision)
-            .any(|lock| lock.search(key).is_ok())
+        self.locks_blocking(revision).any(|lock| lock.covers(key))
     }
 
     /// Like `blocks_key`, for any key in `[first, end)`. An empty `end` is unbounded.
     pub fn blocks_range(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
-        let mut first_keys = self
+        let mut first_items = self
             .locks_blocking(revision)
-            .filter_map(|lock| lock.keys_from(first).next());
-        first_keys.any(|key| end.is_empty() || key < end)
+            .filter_map(|lock| lock.items_from(first).next());
+        first_items.any(|item| is_before_end(item.key.max(first), end))
+    }
+
+    pub(super) fn blocks_item(&self, item: &TxnItem<'_>) -> bool {
+        match item.gap_end() {
+            Some(end) => self.blocks_range(item.key, end, AFTER_ALL_LOCKS),
+            None => self.is_locked(item.key),
+        }
     }
 
     fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
@@ -233,29 +263,61 @@ impl TxnLocks {
         usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
     }
 
-    /// Returns the locks of this group (the parent) and of the new group (the child), after a split
-    /// that moves `child_range` to the child. Prepared locks follow their keys, and imported locks
-    /// stay with the parent.
-    pub fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
-        let locks_for = |is_child: bool| -> LockMap {
-            let kept_locks = self.prepared.iter().filter_map(|(lock_id, lock)| {
-                let keys = lock
-                    .keys_from(&[])
-                    .filter(|key| child_range.contains(key) == is_child);
-                Some((
-                    *lock_id,
-                    Arc::new(TxnLock::from_keys(lock.term_or_next_chunk, keys)?),
-                ))
-            });
-            kept_locks.collect()
+    /// Visits the items, imported in `term`, that make up the range of a `COUNT_IS` condition
+    /// outside the `local` range. Returns false if they do not cover it exactly.
+    pub(super) fn visit_imported_range(
+        &self,
+        condition: &Command<'_>,
+        local: &KeyRange,
+        term: u64,
+        mut visit: impl FnMut(&TxnLock, TxnItem<'_>),
+    ) -> bool {
+        let end = condition.value;
+        // The lowest key that is not covered yet. It is empty after the last possible key.
+        let mut next = condition.key.max(&[0]).to_vec();
+        while !next.is_empty() && is_before_end(&next, end) {
+            if local.contains_client_key(&next) {
+                next.clone_from(&local.end);
+                continue;
+            }
+            let has_next = |lock: &&Arc<TxnLock>| {
+                lock.term_or_next_chunk == term && lock.search(&next).is_ok()
+            };
+            let Some(lock) = self.imported.values().find(has_next) else {
+                return false;
+            };
+            for item in lock.items_from(&next) {
+                if item.key != next || next == end {
+                    break;
+                }
+                next = item.end();
+                if !ends_within(&next, end) {
+                    return false;
+                }
+                visit(lock, item);
+            }
+        }
+        true
+    }
+
+    /// Returns the locks of this group (the parent) and of the new group (the child) after a split.
+    /// Prepared locks follow their keys, and imported locks stay with the parent.
+    pub fn split(&self, parent_range: &KeyRange, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
+        let locks_for = |key_range: &KeyRange| -> LockMap {
+            let locks = self.prepared.iter();
+            locks
+                .filter_map(|(lock_id, lock)| {
+                    Some((*lock_id, Arc::new(lock.clipped_to(key_range)?)))
+                })
+                .collect()
         };
         (
             TxnLocks {
-                prepared: locks_for(/* is_child */ false),
+                prepared: locks_for(parent_range),
                 imported: self.imported.clone(),
             },
             TxnLocks {
-                prepared: locks_for(/* is_child */ true),
+                prepared: locks_for(child_range),
                 imported: LockMap::new(),
             },
         )
@@ -365,15 +427,18 @@ impl TxnLocks {
         if !batch.cross_shard && !self.has_locked_keys() {
             return false;
         }
-        let is_missing = |key: &[u8]| {
-            batch.cross_shard
-                && !key.is_empty()
-                && !key_range.contains_client_key(key)
-                && self.find_imported(key, term).is_none()
+        let is_missing = |command: &Command<'_>| match command.kind {
+            _ if !batch.cross_shard => false,
+            kind::COUNT_IS => !self.visit_imported_range(command, key_range, term, |_, _| {}),
+            _ => {
+                !command.key.is_empty()
+                    && !key_range.contains_client_key(command.key)
+                    && self.find_imported(command.key, term).is_none()
+            }
         };
         batch
             .commands()
-            .any(|command| is_missing(command.key) || self.blocks_command(&command))
+            .any(|command| is_missing(&command) || self.blocks_command(&command))
     }
 
     fn blocks_command(
@@ -384,7 +449,7 @@ impl TxnLocks {
     ) -> bool {
         match kind {
             // This command's key and value are the bounds of the range.
-            kind::DELETE_RANGE => self.blocks_range(key, value, AFTER_ALL_LOCKS),
+            kind::DELETE_RANGE | kind::COUNT_IS => self.blocks_range(key, value, AFTER_ALL_LOCKS),
             // This command appends to a list: it writes a counter at `key`, and the new element at
             // `key` followed by the count. The range up to `key` + 0xFF covers both.
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS),

@@ -17,7 +17,8 @@
 //!
 //! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches of
 //! client commands, `lock_table` holds a group's locks, and `payload` encodes read sets and write
-//! sets. `ts/kv/txn` proposes each step to the right group.
+//! sets. `range_condition` extends the protocol to key ranges. `ts/kv/txn` proposes each step to
+//! the right group.
 //!
 //! SAFETY: only one group controls a key at a time.
 //! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
@@ -37,3 +38,4 @@ pub(super) mod lock_table;
 pub(super) mod participant;
 pub(super) mod payload;
 pub(super) mod pinned;
+pub(super) mod range_condition;

@@ -11,11 +11,13 @@ use std::sync::Arc;
 
 use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
 use super::payload::{
-    ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, decode_items,
-    decode_lock_requests, wants,
+    ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, Wanted, decode_items,
+    decode_lock_requests,
 };
 use crate::command::Command;
+use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::StoreError;
+use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{NEVER, data_prefix, timer_prefix};
@@ -26,49 +28,22 @@ use crate::store::shard::published::PublishedGroups;
 /// Locks the requested keys in order, and returns the read set. Stops at the first key that is
 /// in another shard, does not fit into the result, or exceeds the log entry's limit on work
 /// (`budget`). Locks nothing if it reaches a key that is already locked. `command.number` is
-/// the coordinator's group id.
+/// the coordinator's group id. A gap is treated like a key.
 pub(in crate::store) fn prepare(
     data: &mut StagedData<'_>,
+    ranges: &RangeScanner<'_>,
     txn_locks: &mut Arc<TxnLocks>,
     group: u32,
     command: &Command<'_>,
     revision: u64,
 ) -> Result<StepResult, StoreError> {
     let lock_id = LockId::new(group, command.number as u32, revision);
-    let key_range = data.key_range;
-    let (mut read_set, mut count) = (Vec::new(), 0);
-    for (key, wanted) in
-        decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
-    {
-        if txn_locks.is_locked(key) {
-            return Ok(None);
-        }
-        let wants_value = wanted & wants::VALUE != 0;
-        // The read counts towards `budget`. If the key was written recently, `current` only
-        // points into `overlay`, the unwritten values, and `stored` fetches it from there.
-        let current = wants_value.then(|| data.read_and_charge(key)).transpose()?;
-        let mut item = match &current {
-            Some(current) => TxnItem::from_stored(key, current.stored(data.overlay)),
-            None if wanted & wants::EXISTENCE != 0 => {
-                TxnItem::from_existence(key, data.exists(key)?)
-            }
-            None => TxnItem::key_only(key),
-        };
-        item.stored.expires_at = data.clock.deadline(item.stored.expires_at);
-        if read_set.len() + item.encoded_len() > ITEMS_BYTES_MAX
-            || data.budget.rejection().is_some()
-        {
-            break;
-        }
-        item.encode_into(&mut read_set);
-        count += 1;
-    }
+    let Some((read_set, count)) = read_requested(data, ranges, txn_locks, command.value)? else {
+        return Ok(None);
+    };
     // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
     // applies the write set in chunks, starting with chunk 0.
-    let lock = TxnLock::from_keys(
-        /* term_or_next_chunk */ 0,
-        decode_items(&read_set).map(|item| item.key),
-    );
+    let lock = TxnLock::from_items(/* term_or_next_chunk */ 0, decode_items(&read_set));
     let Some(lock) = lock.filter(|_| txn_locks.prepared.len() < TXN_LOCKS_MAX) else {
         return Ok(None);
     };
@@ -85,6 +60,56 @@ pub(in crate::store) fn prepare(
         }
         .encode(),
     )))
+}
+
+/// Returns the encoded read set and its number of items, or `None` if it reaches a locked key.
+fn read_requested(
+    data: &mut StagedData<'_>,
+    ranges: &RangeScanner<'_>,
+    txn_locks: &TxnLocks,
+    requests: &[u8],
+) -> Result<Option<(Vec<u8>, u32)>, StoreError> {
+    let key_range = data.key_range;
+    let is_local = |item: &TxnItem<'_>| match item.gap_end() {
+        Some(end) => key_range.covers(item.key, end),
+        None => key_range.contains(item.key),
+    };
+    let (mut read_set, mut count, mut bytes_max) = (Vec::new(), 0, ITEMS_BYTES_MAX);
+    for (request, wanted) in decode_lock_requests(requests).take_while(|(item, _)| is_local(item)) {
+        if txn_locks.blocks_item(&request) {
+            return Ok(None);
+        }
+        let current;
+        let mut item = match wanted {
+            Wanted::Nothing => request,
+            Wanted::Existence => TxnItem::from_existence(request.key, data.exists(request.key)?),
+            Wanted::Value => {
+                // If the key was written recently, `current` only points into `overlay`, the
+                // unwritten values, and `stored` fetches it from there.
+                current = data.read_and_charge(request.key)?;
+                TxnItem::from_stored(request.key, current.stored(data.overlay))
+            }
+            Wanted::Count { end, count_max } => {
+                // Splits may replace the lock's two outer bounds with longer keys.
+                bytes_max = ITEMS_BYTES_MAX - 2 * KEY_BYTES_MAX;
+                request.with_gap_count(ranges.count_keys(
+                    data,
+                    request.key,
+                    end,
+                    count_max.into(),
+                )?)
+            }
+        };
+        item.stored.expires_at = data.clock.deadline(item.stored.expires_at);
+        // A gap that exceeds the budget by itself stays partly counted, since no retry could help.
+        let is_over_budget = data.budget.rejection().is_some();
+        if read_set.len() + item.encoded_len() > bytes_max || (is_over_budget && count > 0) {
+            break;
+        }
+        item.encode_into(&mut read_set);
+        count += 1;
+    }
+    Ok(Some((read_set, count)))
 }
 
 /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
@@ -148,7 +173,7 @@ pub(super) fn write_item(
     }: TxnItem<'_>,
 ) {
     match state {
-        ItemState::Unread => return,
+        ItemState::Unread | ItemState::Gap | ItemState::PartlyCountedGap => return,
         ItemState::Absent => data.overlay.delete(key, entry.revision),
         ItemState::Present | ItemState::Touched => {
             data.overlay.put(key, entry.revision, entry.bytes)

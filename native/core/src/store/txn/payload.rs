@@ -12,10 +12,14 @@
 //! A *payload* is a read set or one chunk of a write set, and an *item* is one key in it. Each
 //! shard has its own replicated clock, its *TTL time*. Expiry times are always in the participant's
 //! TTL time.
+//!
+//! An item of a read set may instead be a *gap*, a locked range (see `range_condition.rs`). Its key
+//! is the first key, its value the exclusive end, and its revision the number of live keys.
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::db::value::StoredValue;
+use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 
 const ITEM_HEADER_BYTES: usize = 24;
 /// The limit for the items of one payload. The largest possible item just fits.
@@ -54,6 +58,9 @@ pub(super) enum ItemState {
     Present,
     /// The key is present, and only its expiry time has changed.
     Touched,
+    Gap,
+    /// A gap whose count is a lower bound, because its scan stopped at a limit.
+    PartlyCountedGap,
 }
 
 #[derive(Clone, Copy)]
@@ -112,6 +119,62 @@ impl<'p> TxnItem<'p> {
         }
     }
 
+    pub(super) fn gap(first: &'p [u8], end: &'p [u8]) -> TxnItem<'p> {
+        let mut item = TxnItem::key_only(first);
+        (item.state, item.stored.bytes) = (ItemState::PartlyCountedGap, end);
+        item
+    }
+
+    pub(super) fn with_gap_count(mut self, (count, is_exact): (u64, bool)) -> TxnItem<'p> {
+        self.stored.revision = count;
+        if is_exact {
+            self.state = ItemState::Gap;
+        }
+        self
+    }
+
+    pub(super) fn gap_count(&self) -> u64 {
+        self.stored.revision
+    }
+
+    /// Returns `None` if the item is a key. An empty end is unbounded.
+    pub(super) fn gap_end(&self) -> Option<&'p [u8]> {
+        matches!(self.state, ItemState::Gap | ItemState::PartlyCountedGap)
+            .then_some(self.stored.bytes)
+    }
+
+    /// Returns the exclusive end of the keys that the item covers.
+    pub(super) fn end(&self) -> Vec<u8> {
+        self.gap_end()
+            .map_or_else(|| key_after(self.key), <[u8]>::to_vec)
+    }
+
+    pub(super) fn last_key(&self) -> Vec<u8> {
+        self.gap_end().map_or_else(|| self.key.to_vec(), key_before)
+    }
+
+    /// Returns true if every key that the item covers is lower than `key`.
+    pub(super) fn is_before(&self, key: &[u8]) -> bool {
+        self.gap_end()
+            .map_or(self.key < key, |end| !is_before_end(key, end))
+    }
+
+    /// Drops the value of a key, or the count of a gap.
+    pub(super) fn without_contents(self) -> TxnItem<'p> {
+        match self.gap_end() {
+            Some(end) => TxnItem::gap(self.key, end),
+            None => TxnItem::key_only(self.key),
+        }
+    }
+
+    fn is_valid(&self) -> bool {
+        (1..=KEY_BYTES_MAX).contains(&self.key.len())
+            && match self.gap_end() {
+                Some(end) => end.len() <= KEY_BYTES_MAX && is_before_end(self.key, end),
+                None => self.stored.bytes.len() <= VALUE_BYTES_MAX,
+            }
+    }
+
     /// Converts the expiry time from one group's clock to another's, and preserves the remaining
     /// TTL. `from` and `to` are the readings of the two clocks at the same moment.
     pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
@@ -155,10 +218,11 @@ impl<'p> TxnItem<'p> {
             ItemState::Absent,
             ItemState::Present,
             ItemState::Touched,
+            ItemState::Gap,
+            ItemState::PartlyCountedGap,
         ];
         let state = *states.get(usize::from(state_number))?;
-        let is_valid = (1..=KEY_BYTES_MAX).contains(&key.len()) && bytes.len() <= VALUE_BYTES_MAX;
-        is_valid.then_some(TxnItem {
+        let item = TxnItem {
             state,
             cause,
             key,
@@ -167,7 +231,8 @@ impl<'p> TxnItem<'p> {
                 expires_at,
                 bytes,
             },
-        })
+        };
+        item.is_valid().then_some(item)
     }
 }
 
@@ -221,24 +286,54 @@ impl<'p> TxnPayload<'p> {
     }
 }
 
-/// The bits that tell what a coordinator needs to know about a key that it locks.
-pub(super) mod wants {
-    pub const VALUE: u8 = 1;
-    pub const EXISTENCE: u8 = 2;
+/// What a prepare command returns for an item that it locks.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted<'p> {
+    Nothing,
+    Existence,
+    Value,
+    Count { end: &'p [u8], count_max: u32 },
 }
 
-/// Decodes the keys that a prepare command requests, each with its `wants` bits. A request is
-/// encoded as `| wants u8 | key length u16 | key |`. Stops at the first key that is malformed
-/// or out of order.
-pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], u8)> {
-    let mut previous_key: &[u8] = &[];
+/// Decodes the keys and gaps that a prepare command requests. Stops at the first one that is
+/// malformed or out of order.
+///
+/// ```text
+/// key  | wants u8 (bit 0: value, bit 1: existence) | length u16 | key |
+/// gap  | 4 u8 | length u16 | first key | length u16 | end | highest expected count u32 |
+/// ```
+pub(super) fn decode_lock_requests(
+    mut bytes: &[u8],
+) -> impl Iterator<Item = (TxnItem<'_>, Wanted<'_>)> {
+    let mut previous = TxnItem::key_only(&[]);
     std::iter::from_fn(move || {
-        let (&[wanted, low, high], rest) = bytes.split_first_chunk()?;
-        let (key, rest) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
-        let is_valid = key > previous_key && key.len() <= KEY_BYTES_MAX;
-        (bytes, previous_key) = (rest, key);
-        is_valid.then_some((key, wanted))
+        let (&tag, rest) = bytes.split_first()?;
+        let (key, rest) = split_key(rest)?;
+        let (item, wanted, rest) = match tag {
+            0 => (TxnItem::key_only(key), Wanted::Nothing, rest),
+            1 | 3 => (TxnItem::key_only(key), Wanted::Value, rest),
+            2 => (TxnItem::key_only(key), Wanted::Existence, rest),
+            4 => {
+                let (end, rest) = split_key(rest)?;
+                let (&count_max, rest) = rest.split_first_chunk()?;
+                let count_max = u32::from_le_bytes(count_max);
+                (
+                    TxnItem::gap(key, end),
+                    Wanted::Count { end, count_max },
+                    rest,
+                )
+            }
+            _ => return None,
+        };
+        let is_valid = previous.is_before(key) && item.is_valid();
+        (bytes, previous) = (rest, item);
+        is_valid.then_some((item, wanted))
     })
+}
+
+fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&length, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(u16::from_le_bytes(length).into())
 }
 
 /// What a step returns to its sender: a revision and a byte string. Each step's function documents
