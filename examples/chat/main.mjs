@@ -8,10 +8,10 @@ const MESSAGE_TTL_MS = 24 * 60 * 60_000;
 const name = process.argv[2] ?? 'anonymous';
 
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
-const kv = client.as('utf8', 'utf8');
+const messages = client.namespace('chat/').as('tuple', 'utf8');
 
 async function printMessages() {
-  for await (const change of kv.watch({ prefix: 'chat/', initial: true })) {
+  for await (const change of messages.watch({ initial: true })) {
     if (change.type === 'put') console.log(change.value);
     if (change.type === 'ready') console.log('-- type a message');
   }
@@ -19,8 +19,8 @@ async function printMessages() {
 
 async function sendMessages() {
   for await (const line of createInterface({ input: process.stdin })) {
-    const { value: number } = await kv.increment('chat-count');
-    await kv.put(`chat/${String(number).padStart(12, '0')}`, `${name}: ${line}`, { ttlMs: MESSAGE_TTL_MS });
+    const { value: number } = await client.increment('chat-count');
+    await messages.put([number], `${name}: ${line}`, { ttlMs: MESSAGE_TTL_MS });
   }
   await client.close(); // also ends the watch
 }

@@ -6,20 +6,20 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Client } from 'eraft/client';
 
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
-const kv = client.as('utf8', 'utf8');
+const kv = client.namespace('jobs/').as('tuple', 'utf8'); // a job is at [number], and its lock at [number, 'lock']
 
 async function add(job) {
-  const { value: number } = await kv.increment('job-count');
-  await kv.put(`jobs/${String(number).padStart(12, '0')}`, job);
+  const { value: number } = await client.increment('job-count');
+  await kv.put([number], job);
   console.log(`added ${number}`);
 }
 
 async function work() {
   // Try the existing jobs, then each new job. Also retry a job when its lock is deleted, because its worker may have
   // died.
-  for await (const { type, key } of kv.watch({ prefix: 'jobs/', initial: true })) {
-    if (type === 'put' && !key.endsWith('/lock')) await tryJob(key);
-    if (type === 'delete' && key.endsWith('/lock')) await tryJob(key.slice(0, -'/lock'.length));
+  for await (const { type, key } of kv.watch({ initial: true })) {
+    if (type === 'put' && key.length === 1) await tryJob(key);
+    if (type === 'delete' && key[1] === 'lock') await tryJob([key[0]]);
   }
 }
 
@@ -36,7 +36,7 @@ async function tryJob(key) {
 }
 
 async function claimAndRun(key) {
-  const lock = await kv.lock(`${key}/lock`, { ttlMs: 3_000, wait: false });
+  const lock = await kv.lock([...key, 'lock'], { ttlMs: 3_000, wait: false });
   try {
     const job = await kv.get(key);
     if (job === undefined) return; // another worker has finished the job
@@ -44,7 +44,7 @@ async function claimAndRun(key) {
     // Do the real work here. A job may be started more than once.
     await sleep(Number(job), undefined, { signal: lock.lost });
     // A job is completed only once: the delete succeeds only if this worker still holds the lock.
-    const { ok } = await kv.transact([{ delete: key }], { when: [{ key: `${key}/lock`, revision: lock.token }] });
+    const { ok } = await kv.transact([{ delete: key }], { when: [{ key: [...key, 'lock'], revision: lock.token }] });
     if (ok) console.log(`done ${key}`);
   } finally {
     await lock.release();

@@ -4,19 +4,17 @@
 //   eraft put config/theme dark
 import { Client } from 'eraft/client';
 
-const PREFIX = 'config/';
-
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
-const kv = client.as('utf8', 'utf8');
+const kv = client.namespace('config/').as('utf8', 'utf8');
 
 const config = new Map();
 let isComplete = false;
 
 // Process whole batches, so that all changes of one transaction take effect together.
-for await (const { changes } of kv.watch({ prefix: PREFIX, initial: true }).batches()) {
+for await (const { changes } of kv.watch({ initial: true }).batches()) {
   for (const change of changes) {
-    if (change.type === 'put') config.set(change.key.slice(PREFIX.length), change.value);
-    if (change.type === 'delete') config.delete(change.key.slice(PREFIX.length));
+    if (change.type === 'put') config.set(change.key, change.value);
+    if (change.type === 'delete') config.delete(change.key);
     if (change.type === 'ready') isComplete = true;
     if (change.type === 'reset') {
       config.clear();

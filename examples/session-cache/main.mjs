@@ -13,23 +13,23 @@ import Fastify from 'fastify';
 const IDLE_MS = 30 * 60_000;
 
 const client = await Client.connect(process.env.ERAFT_ENDPOINTS ?? '127.0.0.1:2460');
-const kv = client.as('utf8', 'utf8');
+const sessions = client.namespace('session/').as('utf8', 'json');
 const app = Fastify().register(cookie);
 
 app.post('/sign-in/:user', async (request, reply) => {
   const id = randomUUID(); // a real server must check the password first
-  await kv.put(`session/${id}`, JSON.stringify({ user: request.params.user }), { ttlMs: IDLE_MS });
+  await sessions.put(id, { user: request.params.user }, { ttlMs: IDLE_MS });
   return reply.setCookie('session', id, { path: '/', httpOnly: true, sameSite: 'lax' }).send({ ok: true });
 });
 
 app.get('/me', async (request, reply) => {
-  const key = `session/${request.cookies.session}`;
-  const [session] = await Promise.all([kv.get(key), kv.touch(key, IDLE_MS)]);
-  return session === undefined ? reply.code(401).send({ error: 'sign in first' }) : JSON.parse(session);
+  const id = request.cookies.session;
+  const [session] = id ? await Promise.all([sessions.get(id), sessions.touch(id, IDLE_MS)]) : [];
+  return session ?? reply.code(401).send({ error: 'sign in first' });
 });
 
 app.post('/sign-out', async (request, reply) => {
-  await kv.delete(`session/${request.cookies.session}`);
+  if (request.cookies.session) await sessions.delete(request.cookies.session);
   return reply.clearCookie('session').send({ ok: true });
 });
 

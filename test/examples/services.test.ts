@@ -1,34 +1,13 @@
 // Runs the programs in examples/ that use a store, and the related CLI commands, as real processes.
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';
-import { CLI_PATH, cleanEnvironment, eraft } from '../support/cli.js';
+import { CLI_PATH, eraft } from '../support/cli.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { withServedNode } from '../support/served-node.js';
 import { ROOT } from '../support/sources.js';
-
-/** A running Node.js child process whose stdout is read line by line. */
-class Program {
-  readonly child;
-  readonly #lines: AsyncIterator<string>;
-
-  constructor(args: readonly string[], env: Record<string, string>) {
-    this.child = spawn(process.execPath, args, { env: cleanEnvironment(env), stdio: ['pipe', 'pipe', 'inherit'] });
-    this.#lines = createInterface({ input: this.child.stdout })[Symbol.asyncIterator]();
-  }
-
-  /** Returns the next line of stdout that matches `pattern`, and skips the lines before it. */
-  async nextLine(pattern = /^/): Promise<string> {
-    for (;;) {
-      const { done, value } = await this.#lines.next();
-      assert.ok(!done, `the program exited without printing ${pattern}`);
-      if (pattern.test(value)) return value;
-    }
-  }
-}
+import { Program } from './program.js';
 
 interface ExampleFixture {
   /** Starts the program in examples/`name`, or the CLI if `name` is 'eraft'. */
