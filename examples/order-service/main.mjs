@@ -63,7 +63,8 @@ app.get('/feed', ({ headers }, reply) => {
 // eraft rejects an invalid argument, such as a damaged cursor, with a TypeError or RangeError.
 app.setErrorHandler((error, _request, reply) => {
   const isInvalid = error instanceof TypeError || error instanceof RangeError;
-  reply.code(error.statusCode ?? (isInvalid ? 400 : 503)).send({ error: error.message });
+  reply.code(error.statusCode ?? (isInvalid ? 400 : 503));
+  reply.type('application/json').send({ error: error.message });
 });
 
 console.log(await app.listen({ host: '127.0.0.1', port: Number(process.env.PORT ?? 3000) }));
