@@ -44,6 +44,7 @@ test('the JSON codec rejects what it could not read back', () => {
     Number.NaN,
     1n,
     new Map(),
+    new (class Order {})(),
     new Date(),
     Uint8Array.of(1),
     [undefined],
@@ -69,6 +70,12 @@ test('a schema checks writes and reads, and may convert values', () => {
     ),
     new Date(5),
   );
+});
+
+test('what a schema removes is not stored, and a schema that keeps changing a value is refused', () => {
+  const withoutSecrets = codecs.json<object>((user) => ({ ...(user as object), password: undefined }));
+  assert.equal(withoutSecrets.encode({ name: 'Ada', password: 'secret' }), '{"name":"Ada"}');
+  assert.throws(() => codecs.json((euros) => Number(euros) * 100).encode(1), TypeError);
 });
 
 test('a predicate or an asynchronous function is refused as a schema', () => {

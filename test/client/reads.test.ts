@@ -62,14 +62,14 @@ test('a returned value is a plain Uint8Array with its own buffer', async () => {
   assert.equal(value.buffer.byteLength, 3);
 });
 
-test('a value that is not valid UTF-8 rejects only its own call, with a TypeError', async () => {
+test('a value that is not valid UTF-8 rejects only its own call', async () => {
   const { kv, clock } = await populatedFixture();
   const textKv = kv.as('utf8', 'utf8');
   const bad = track(textKv.getMany(['raw', 'a']));
   const good = track(textKv.get('b'));
   const raw = track(kv.as('utf8', 'bytes').getEntry('raw'));
   await clock.runUntilIdle();
-  assert.ok(bad.error instanceof TypeError);
+  assert.equal((bad.error as { code?: string }).code, 'ERAFT_DECODE_FAILED');
   assert.equal(good.value, 'two');
   assert.deepEqual(raw.value, { key: 'raw', value: new Uint8Array([0xff, 0xfe]), revision: 4 });
 });

@@ -118,7 +118,7 @@ scenario('a transaction that times out or is aborted reports that it wrote nothi
   const interferences = {
     ERAFT_CONFLICT: () => kv.increment('1'),
     ERAFT_DEADLINE_EXCEEDED: () => harness.sleep(300),
-    ERAFT_ABORTED: () => controller.abort(),
+    ERAFT_ABORTED: () => new Promise(() => controller.abort()), // This callback never ends.
   };
   for (const [code, interfere] of Object.entries(interferences)) {
     const callback = async (tx: Transaction<string, string>) => {

@@ -81,6 +81,14 @@ scenario('a typed handle refuses every write that it could not read back', async
   assert.deepEqual(await keysOf(client.scan()), []);
 });
 
+scenario('a custom codec may reuse its buffer', async ({ client }) => {
+  const buffer = new Uint8Array(1);
+  const byte = { encode: (value: number) => buffer.fill(value), decode: (bytes: Uint8Array) => bytes[0] as number };
+  const kv = client.as(byte, byte);
+  await kv.transact([1, 2].map((put) => ({ put, value: put + 2 })));
+  assert.deepEqual([await kv.get(1), await kv.get(2)], [3, 4]);
+});
+
 scenario('every read of an undecodable value names its key', async ({ client }) => {
   await client.put('n/bad', '{');
   const kv = client.as('utf8', 'json').namespace('n/');

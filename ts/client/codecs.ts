@@ -39,8 +39,7 @@ function findNonJson(value: unknown, allowsToJson: boolean): string | undefined 
   const hasToJson = typeof (value as { toJSON?: unknown } | undefined)?.toJSON === 'function';
   if (hasToJson && allowsToJson) return undefined;
   const isArray = Array.isArray(value);
-  if (hasToJson || !(isArray || Object.prototype.toString.call(value) === '[object Object]'))
-    return ` has the type ${typeName(value)}`;
+  if (hasToJson || !(isArray || isPlainObject(value))) return ` has the type ${typeName(value)}`;
   for (const name of isArray ? value.keys() : Object.keys(value as object)) {
     const member = (value as Record<string | number, unknown>)[name];
     // An undefined property is omitted, and is therefore read as undefined again.
@@ -48,6 +47,13 @@ function findNonJson(value: unknown, allowsToJson: boolean): string | undefined 
     if (problem !== undefined) return `.${name}${problem}`;
   }
   return undefined;
+}
+
+/** Also accepts the plain objects of another realm, such as a test runner's. */
+function isPlainObject(value: unknown): boolean {
+  if (typeof value !== 'object') return false;
+  // Query string parsers return objects whose prototypes have no constructor.
+  return (Object.getPrototypeOf(value)?.constructor?.name ?? 'Object') === 'Object';
 }
 
 /** Returns the output of `schema` for a parsed JSON value, or throws if the schema rejects the value. */
@@ -126,21 +132,23 @@ function fromTupleItem(item: TupleItem): Tuple[number] {
 export const codecs = {
   /**
    * Stores values as JSON text. A write rejects with a `TypeError` if JSON would change the value, as it does for
-   * `NaN`, a `Map` or a `Date`.
+   * `NaN` or an instance of a class, such as `Map` or `Date`.
    *
-   * @param schema - Validates the parsed JSON on every read, and before every write. With a schema, objects that have a
-   *   `toJSON` method are accepted, because the schema can convert them back. Without one, `T` is checked only by the
-   *   compiler.
+   * @param schema - Validates the parsed JSON on every read, and before every write. Its output is what is stored, so
+   *   fields that it removes are not. With a schema, objects that have a `toJSON` method are accepted, because the
+   *   schema can convert them back. Without one, `T` is checked only by the compiler.
    */
   json<T = unknown>(schema?: Schema<T>): Codec<T> {
     if (schema === undefined) return JSON_CODEC as Codec<T>;
     if (typeof schema !== 'function' && typeof schema?.['~standard']?.validate !== 'function')
       throw new TypeError('schema must be a function or a Standard Schema, such as one of Zod or Valibot');
+    const normalize = (text: string) => stringify(applySchema(schema, JSON.parse(text)), /* allowsToJson */ true);
     return {
       encode(value) {
         const text = stringify(value, /* allowsToJson */ true);
-        applySchema(schema, JSON.parse(text));
-        return text;
+        const normalized = normalize(text);
+        if (normalized === text || normalized === normalize(normalized)) return normalized;
+        throw new TypeError('the schema changes its own output, so a read would not return what was written');
       },
       decode: (bytes) => applySchema(schema, JSON_CODEC.decode(bytes)),
     };

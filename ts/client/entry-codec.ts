@@ -29,6 +29,8 @@ export class EntryCodec<K, V> {
   readonly #hasUnstructuredValues: boolean;
 
   constructor(keys: Codec<K>, values: Codec<V>, namespace: Bytes = '') {
+    if (keys === JSON_CODEC)
+      throw new TypeError("JSON cannot encode keys, because it does not preserve their order; use 'tuple' or 'utf8'");
     this.#keys = keys;
     this.#values = values;
     this.namespace = namespace;
@@ -145,7 +147,7 @@ function encode(codec: Codec<unknown>, argument: unknown, name: string): Bytes {
     if (codec !== BYTES_CODEC) {
       const encoded = codec.encode(argument);
       assertBytes(encoded, 'its encoded form');
-      return encoded;
+      return retain(encoded); // A codec may reuse its buffer for the next argument of the same call.
     }
   } catch (cause) {
     throw new TypeError(`invalid ${name}: ${describeCause(cause)}`, { cause });

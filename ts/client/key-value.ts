@@ -67,7 +67,7 @@ export type Decoded<C> = C extends EncodingName ? Encoding[C] : C extends Codec<
 /** What a handle accepts where it returns `T`. A handle that returns bytes also accepts strings. */
 export type Input<T> = T | (T extends Uint8Array ? Bytes : never);
 
-/** A bound of a range of keys. For tuple keys, it may be the first elements of a key. */
+/** A bound of a range of keys. It may be the start of a tuple key, which sorts before all keys that extend it. */
 export type Bound<K> = Input<K> | (K extends readonly unknown[] ? Readonly<Partial<K>> : never);
 
 /** A key with its value and revision. */
@@ -422,7 +422,7 @@ export type TransactionScanOptions<K = Bytes> = KeyRange<K> & Pick<ScanOptions, 
 export interface Transaction<K = Encoding['bytes'], V = Encoding['bytes']> {
   /** Reads the value of `key`, or `undefined` if the key does not exist. */
   get(key: Input<K>): Promise<V | undefined>;
-  /** Reads the entry of `key`. Its revision is 0 if this transaction has written the key. */
+  /** Reads the entry of `key`. Its revision is 0 if this transaction has written it. Its `ttlMs` is not validated. */
   getEntry(key: Input<K>): Promise<Entry<K, V> | undefined>;
   /** Reads several keys in one request. Returns one entry per key; `undefined` for a key that does not exist. */
   getMany(keys: readonly Input<K>[]): Promise<(Entry<K, V> | undefined)[]>;
@@ -708,6 +708,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *
    * @param options.timeoutMs - The time after which no further read or commit is started. It is also the timeout of each
    *   of them.
+   * @param options.signal - Cancels the transaction at once, even while the callback waits for something else.
    * @returns The result of the callback's last run.
    * @throws {@link EraftError} `ERAFT_CONFLICT` or `ERAFT_DEADLINE_EXCEEDED` if the time is up, or
    *   `ERAFT_BATCH_TOO_LARGE`. Nothing was written, unless the error's `outcome` is `'unknown'`. The callback never runs
@@ -748,9 +749,9 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *
    * `append` needs text or byte values. `increment` also works on JSON without a schema.
    *
-   * @param key - The encoding of keys: `'utf8'`, `'bytes'`, `'json'`, `'tuple'`, one of {@link codecs}, or your own
+   * @param key - The encoding of keys: `'utf8'`, `'bytes'`, `'tuple'`, one of {@link codecs}, or your own
    *   {@link Codec}.
-   * @param value - The same choice for values.
+   * @param value - The same choice for values, or `'json'`.
    * @throws `TypeError` if an encoding is unknown.
    * @example
    * const users = client.as('utf8', codecs.json<{ name: string }>());
@@ -782,7 +783,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   status(options?: CallOptions): Promise<ClusterStatus>;
   /**
    * Releases held locks, ends watches, waits for pending calls and closes the store. Later calls reject with
-   * `ERAFT_CLOSED`. Idempotent.
+   * `ERAFT_CLOSED`, and so does a `transaction` that has not begun to commit. Idempotent.
    *
    * @param options.timeoutMs - How long to wait for pending calls, in milliseconds. Calls that are still pending then
    *   reject with `ERAFT_CLOSED`. Default: until no queue has advanced for the `timeoutMs` of the store or client.

@@ -43,7 +43,9 @@ export function validateDeleteRange(options: KeyRange<unknown>, extraArgument: u
   const undefinedBound = givenBounds.find((name) => options[name] === undefined);
   if (undefinedBound !== undefined) throw new TypeError(`deleteRange option ${undefinedBound} is undefined`);
   if (givenBounds.length === 0 || (givenBounds.length === 1 && (options.prefix as ArrayLike<unknown>)?.length === 0))
-    throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
+    throw new TypeError(
+      'deleteRange needs a range, as in { prefix: "a" }; to delete all keys, use { gte: "" }, or { gte: [] } for tuples',
+    );
 }
 
 /**

@@ -82,10 +82,10 @@ export class Attempt {
     this.#assertActive();
     let remaining = limit;
     if (remaining === 0) return;
-    const scanned = this.#reads.addRange();
+    const scanned = this.#record(() => this.#reads.addRange());
     for await (const { key, stored, writes } of this.#mergeWithWrites(range, reverse, limit)) {
       if (stored !== undefined) {
-        this.#reads.addKey(key, stored);
+        this.#record(() => this.#reads.addKey(key, stored));
         scanned.count++;
       }
       scanned.range = intersect(range, resolveRange(reverse ? { gte: key } : { lte: key }));
@@ -160,6 +160,16 @@ export class Attempt {
       const code = cause.code === 'ERAFT_ABORTED' || cause.code === 'ERAFT_CLOSED' ? cause.code : 'ERAFT_UNAVAILABLE';
       const message = `the reads of the transaction could not be validated (${cause.code}); nothing was changed`;
       throw new EraftError(code, message, { cause, outcome: 'not-applied' });
+    }
+  }
+
+  /** Adds to the read set. If it is full, the attempt fails without validation. */
+  #record<T>(add: () => T): T {
+    try {
+      return add();
+    } catch (error) {
+      this.readError ??= error;
+      throw error;
     }
   }
 

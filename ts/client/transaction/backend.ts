@@ -48,6 +48,7 @@ export class TransactionBackend {
     return new Promise((resolve, reject) => {
       const deadline = this.#assertOpenAndGetDeadline(options);
       const call = new ReadCall(deadline, resolve, reject, 'entries', STORED_ENTRIES, keys.map(retain), keys.length);
+      call.queueTimeoutMs = options.timeoutMs;
       this.#reads.submit(call, keys, LINEARIZABLE, options.signal);
     });
   }
@@ -61,6 +62,7 @@ export class TransactionBackend {
     return new Promise((resolve, reject) => {
       const deadline = this.#assertOpenAndGetDeadline(options);
       const call = new WriteCall(deadline, resolve, reject, COMMIT_DECODER, RAW_ENTRIES, /* keys */ []);
+      call.queueTimeoutMs = options.timeoutMs;
       this.#writes.submit(call, [transactCommand(parts.length), ...parts], options.signal);
     });
   }

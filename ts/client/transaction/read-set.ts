@@ -1,6 +1,6 @@
 // What one attempt of a transaction has read, and the conditions that hold while all of it is still current.
 //
-// SAFETY: the conditions detect every change to what was read, including phantoms.
+// SAFETY: the conditions detect every change to the keys and values that were read, including phantoms.
 // Claim:   if all conditions hold at one instant, each read would have returned the same keys and values then.
 // Why:     a key's revision never repeats, so an equal revision means an equal value. A scan records the revision of
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.

@@ -60,10 +60,12 @@ export class TransactionRunner {
       const attempt = new Attempt(this.#backend, { signal, timeoutMs }, assertInTime);
       let completion: Completion<R>;
       try {
-        completion = { value: await callback(attempt) };
+        completion = { value: await untilAborted(callback(attempt), signal) };
       } catch (error) {
         completion = { error };
       }
+      attempt.end();
+      if (signal?.aborted) throw abortError(signal, 'not-applied');
       let isValid = false;
       try {
         isValid = await finish(attempt, completion, assertInTime);
@@ -82,9 +84,18 @@ export class TransactionRunner {
   }
 }
 
+/** Settles like `result`, or rejects as soon as `signal` aborts. */
+function untilAborted<R>(result: R | PromiseLike<R>, signal: AbortSignal | undefined): R | PromiseLike<R> {
+  if (signal === undefined) return result;
+  return new Promise<R>((resolve, reject) => {
+    if (signal.aborted) reject(signal.reason);
+    const removeAbortListener = onAbort(signal, () => reject(signal.reason));
+    void Promise.resolve(result).then(resolve, reject).finally(removeAbortListener);
+  });
+}
+
 /** Commits an attempt, or only validates its reads if the callback threw. Returns false after a conflict. */
 function finish(attempt: Attempt, completion: Completion<unknown>, assertInTime: () => void): Promise<boolean> | false {
-  attempt.end();
   if (attempt.readError !== undefined) throw attempt.readError;
   if ('error' in completion) return attempt.validate();
   if (attempt.hasPendingReads)
@@ -95,17 +106,12 @@ function finish(attempt: Attempt, completion: Completion<unknown>, assertInTime:
 }
 
 /** Resolves after the next delay, or as soon as `signal` aborts. */
-function waitForBackoff(backoff: Backoff, signal: AbortSignal | undefined): Promise<void> {
-  return new Promise((resolve) => {
-    const stop = (): void => {
-      backoff.cancel();
-      removeAbortListener();
-      resolve();
-    };
-    const removeAbortListener = onAbort(signal, stop);
-    if (signal?.aborted) stop();
-    else backoff.wait(stop);
-  });
+async function waitForBackoff(backoff: Backoff, signal: AbortSignal | undefined): Promise<void> {
+  try {
+    await untilAborted(new Promise<void>((resolve) => backoff.wait(resolve)), signal);
+  } catch {
+    backoff.cancel();
+  }
 }
 
 function deadlineError(timeoutMs: number, conflictCount: number): EraftError {
