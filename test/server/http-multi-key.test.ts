@@ -144,3 +144,9 @@ authNodeTest('read leases can be set and turned off, which is audited', async (n
   }
   assert.ok(node.logLines.some(({ action, outcome }) => action === 'nodes.readLease' && outcome === 'ok'));
 });
+
+authNodeTest('a range condition is charged to the quota by its number of keys', async ({ store, httpRequest }) => {
+  const token = await createUserWithToken(store, 'limited', { write: ['a/'], limits: { requestsPerSecond: 5 } });
+  const request = 'POST /v1/transact {"ops":[{"delete":"a/1"}],"when":[{"prefix":"a/","count":50000}]}';
+  for (const status of [409, 429]) assert.equal((await httpRequest(token, request)).status, status);
+});

@@ -4,6 +4,7 @@ import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { operationCommand } from '../../client/writes/transact-commands.js';
+import { KEY_WORK } from '../../kv/auth/quota.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
@@ -22,6 +23,11 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
   // shard is checked, even if the transaction spans several shards.
   for (const operation of write.operations.slice(0, 1))
     exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
+  // A range condition scans at most one key more than it expects.
+  for (const condition of write.when) {
+    if ('count' in condition)
+      exchange.caller.chargeWorkToQuota(KEY_WORK * Math.min(condition.count + 1, LIMITS.deleteRangeKeysMax));
+  }
   const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision, results: result.results });
