@@ -40,6 +40,7 @@ const GROUPS = {
       'scenarios/shards/lock-contention',
       'scenarios/shards/operation-results',
       'scenarios/shards/partial-availability',
+      'scenarios/shards/range-conditions',
     ],
     ...['scenarios/shards/rolling-restart', 'scenarios/shards/slow-network', 'scenarios/store-maintenance'],
     ...['scenarios/shards/unreliable', 'scenarios/consistency', 'simulation/linearizability-random'],

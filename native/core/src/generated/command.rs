@@ -17,8 +17,8 @@ extern crate alloc;
 /// ```text
 /// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
 ///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal.
-///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent), then
-///       operations of kinds 1 to 4.
+///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
+///       22 countIs), then operations of kinds 1 to 4.
 ///       Sub-commands of redis: 20 uses, 21 unchanged.
 ///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
 ///       its own batch. See docs/internals/log-format.md.
@@ -34,6 +34,7 @@ extern crate alloc;
 /// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
 /// number: increment: the amount to add, within +-(2^53 - 1).
 ///         revisionIs: the expected revision, or 0 to expect no entry.
+///         countIs: the expected number of live keys in a range, whose bounds are given as for deleteRange.
 ///         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
 ///         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
 ///         redis, users: see below. Otherwise 0.

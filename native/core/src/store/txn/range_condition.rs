@@ -60,7 +60,7 @@ fn count_imported(
         if item.state == ItemState::PartlyCountedGap {
             status = Some(OVER_LIMIT);
         } else if item.exists().is_none() {
-            // The participant's log entry had no budget left to look the key up.
+            // The prepare command had no budget left to look the key up.
             status = status.or(Some(RETRY_LATER));
         }
         count = count.saturating_add(match item.state {
