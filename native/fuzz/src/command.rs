@@ -249,6 +249,14 @@ pub(crate) fn sample_batches() -> Samples {
                 (PUT, 0, "t", "1", 0),
             ],
         ),
+        // A transaction with an idempotency key.
+        build_batch(
+            0,
+            &[
+                (TRANSACT, 1, "", &"i".repeat(56), 1_000),
+                (PUT, 0, "t", "1", 0),
+            ],
+        ),
         build_batch(
             0,
             &[
