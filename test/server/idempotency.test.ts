@@ -78,6 +78,15 @@ for (const backend of HTTP_BACKENDS) {
         assert.equal((await http(port, '/v1/kv/k')).body.toString(), 'vw');
       }));
 
+    test('a put can keep the TTL, and a failed condition reports it', () =>
+      withServedNode(backend, async ({ server: { port } }) => {
+        await write(port, 'set', 'PUT', '/v1/kv/k?ttlMs=900000', 'v');
+        assert.equal((await write(port, 'keep', 'PUT', '/v1/kv/k?keepTtl=true', 'w')).status, 200);
+        assert.equal((await write(port, 'keep', 'PUT', '/v1/kv/k', 'w')).status, 422);
+        const failing = JSON.stringify({ when: [{ key: 'k', exists: false }], ops: [{ delete: 'k' }] });
+        assert.match((await write(port, 'check', 'POST', '/v1/transact', failing)).body.toString(), /"ttlMs":\d+/);
+      }));
+
     test('a malformed key, a reused key and an endpoint without support are rejected without a write', () =>
       withServedNode(backend, async ({ server: { port } }) => {
         for (const malformedKey of ['""', '"open', 'k'.repeat(256), 'a\tb']) {
@@ -95,7 +104,7 @@ for (const backend of HTTP_BACKENDS) {
           const { status, json } = await write(port, key, 'POST', path, body);
           assert.deepEqual([status, json.code, json.outcome], [422, 'IDEMPOTENCY_KEY_REUSED', 'not-applied']);
         }
-        for (const path of ['/v1/kv/n?op=touch&ttlMs=1', '/v1/snapshot'])
+        for (const path of ['/v1/kv/n?op=touch&ttlMs=1', '/v1/snapshot', '/v1/lock/acquire?key=n&ttlMs=9000'])
           assert.equal((await write(port, 'new', 'POST', path)).status, 400, path);
         assert.equal((await http(port, '/v1/kv/n')).body.toString(), '5');
         assert.match((await http(port, '/metrics')).body.toString(), /^eraft_idempotency_bytes\S* [1-9]/m);

@@ -99,7 +99,7 @@ test('a failed condition is repeated after it has become true, and its large val
     ...increment('a'),
     when: [
       { key: 'z', exists: false },
-      { key: 'z', revision: 0 },
+      { prefix: 'z', count: 0 },
     ],
   };
   const first = await send(harness, 'k', write);
@@ -107,6 +107,14 @@ test('a failed condition is repeated after it has become true, and its large val
   await harness.runUntilDone(harness.textKv.delete('z'));
   assert.deepEqual(await send(harness, 'k', write), first);
   assert.equal((await send(harness, 'other', write)).ok, true);
+});
+
+test('a write that the work limit of its log entry postpones is executed by a later entry', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  const when = Array.from({ length: 10 }, (_, i) => ({ prefix: `${i}`, count: 0 }));
+  const writes = Array.from({ length: 30 }, (_, i) => start(harness, `${i}`, { ...increment('n'), when }));
+  await harness.runUntilDone(Promise.all(writes));
+  assert.deepEqual(await read(harness, 'n'), ['30']);
 });
 
 test('only an administrator can send an idempotency key over the binary protocol', () => {

@@ -76,7 +76,7 @@ const NO_BODY = new Uint8Array(0);
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
 const METHODS_WITH_BODY: ReadonlySet<string> = new Set(['PUT', 'POST']);
 /** The handlers that honour an Idempotency-Key, and those that only read although their method is POST. */
-const REPEATABLE_HANDLERS: ReadonlySet<string> = new Set([
+const REPEATABLE_HANDLERS: ReadonlySet<keyof Handlers> = new Set([
   'putKey',
   'deleteKey',
   'postKey',

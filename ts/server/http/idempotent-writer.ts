@@ -39,7 +39,7 @@ const HASH_BYTES = 16;
 const EMPTY = new Uint8Array(0);
 
 /** A header of 1 to 255 printable ASCII characters: either bare, or quoted as a string of RFC 8941. */
-export const IDEMPOTENCY_KEY_PATTERN = /^(?:[!#-~][ -~]{0,254}|"(?:[ !#-[\]-~]|\\["\\]){1,255}")$/;
+const IDEMPOTENCY_KEY_PATTERN = /^(?:[!#-~][ -~]{0,254}|"(?:[ !#-[\]-~]|\\["\\]){1,255}")$/;
 
 /**
  * Returns the key without its quoting, or undefined if the header is empty.
@@ -180,10 +180,6 @@ function failedConditions(result: ResultReader, when: readonly Condition[]): Fai
 }
 
 function currentEntry(key: Uint8Array, result: ResultReader): FailedCondition['current'] {
-  return {
-    key,
-    value: result.isValueOmitted ? undefined : result.copyValue(),
-    revision: result.revision,
-    ttlMs: result.number || undefined,
-  };
+  const value = result.isValueOmitted ? undefined : result.copyValue();
+  return { key, value, revision: result.revision, ttlMs: result.number || undefined };
 }

@@ -69,7 +69,7 @@ const ERRORS = {
   412: 'The condition in If-Match or If-None-Match failed.',
   413: 'A key, a value, the body or the response is too large.',
   422: 'The Idempotency-Key was used for a different request.',
-  429: 'The node is overloaded, or the caller has exceeded a quota.',
+  429: 'The node is overloaded, or the caller has exceeded a quota or its share of the Idempotency-Key table.',
   500: 'The node failed; see its log.',
   503: 'The node cannot serve the request now. Retry, possibly on another node.',
   504: 'The request timed out. A write may have been applied.',
@@ -91,7 +91,11 @@ const READ = {
   ...TIMEOUT,
 };
 const IDEMPOTENCY = {
-  'Idempotency-Key': described(STRING, 'Up to 255 ASCII characters, such as a UUID. Retries are applied only once.'),
+  'Idempotency-Key': described(
+    STRING,
+    'Up to 255 printable ASCII characters, such as a UUID. For one hour by default, a repeat by the same user gets ' +
+      'the first result and changes nothing. `op=touch`, and writes that do not list this header, reject it with 400.',
+  ),
 };
 const CONDITIONS = {
   'If-Match': described(STRING, 'The ETag that the key must have, or `*` if it must exist.'),
