@@ -3,8 +3,8 @@
 //! if it accepted its input.
 //!
 //! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
-//! reach the following parsers. Files: change_log.rs, keys.rs, log_base.rs, pages.rs,
-//! redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
+//! reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
+//! pages.rs, redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 

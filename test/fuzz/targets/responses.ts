@@ -2,15 +2,18 @@
 // pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in ../decoder.ts.
 // `clientFrameDecoder(decode, encode, sample)` builds an entry for the body of a frame, and `jsonInTable(decode,
 // sample)` one for JSON inside a FlatBuffers table.
+
 import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { EraftError } from '../../../ts/base/errors.js';
 import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
+import { decodeOperationResults } from '../../../ts/client/writes/call.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
+import { COMMAND } from '../../../ts/proto/command-batch.js';
 import {
   decodeError,
   decodeLeader,
@@ -159,7 +162,7 @@ export const RESPONSES: Target = {
         r.commandStatus,
         r.revision,
         r.number,
-        r.operationResult(0),
+        decodeOperationResults([COMMAND.put, COMMAND.delete, COMMAND.increment], r),
         r.copyValue(),
       ]),
   },
