@@ -29,6 +29,7 @@ async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
       'checkIntervalMs=0',
       'idleMs=0',
       'readLeaseMs=0',
+      'callbackFraction=0',
       ...settings,
     ]),
     {
@@ -104,6 +105,15 @@ test('all roles and paused nodes serve leased reads, while machines are suspende
   for (let seed = 1; seed <= 12 && !isComplete(); seed++)
     events.push(...(await run(seed, ...settings, 'coordinationWorkload=false', 'thinkMs=500')).events);
   for (const event of expected) assertHappened(events, event);
+});
+
+test('callback transactions of each kind return, throw and run again across shards', async () => {
+  const settings = ['nodes=3', 'faults=crash', 'faultEveryMs=2000', 'safetyMs=5000', 'recreateCluster=false', 'keys=3'];
+  const shards = ['membershipEveryMs=0', 'placementEveryMs=1000', 'splitAllKeys=true'];
+  const { events } = await run(1, ...settings, ...shards, 'callbackFraction=0.6');
+  for (const kind of ['read-only', 'mixed', 'write-skew'])
+    for (const ending of [{ threw: false }, { threw: true }, { wasRetried: true }])
+      assertHappened(events, { event: 'callback-transaction', kind, isCrossShard: true, ...ending });
 });
 
 test('writes with a guessed session id violate no invariant', async () => {

@@ -11,12 +11,13 @@ import type { AppliedCommand } from './outcome-resolver.js';
 import { isCrossShard } from './txn-lock-model.js';
 
 /**
- * The first five kinds count client calls, and the others count commands in the log. A snapshot scan reads all shards
+ * The first six kinds count client calls, and the others count commands in the log. A snapshot scan reads all shards
  * at one point in time. A cross-shard command is a client's command that the coordinator executes.
  */
 export const CROSS_SHARD_KINDS = [
   'transactions',
   'transactions over HTTP',
+  'callback transactions',
   'getMany',
   'snapshot scans',
   'backups',
@@ -32,19 +33,17 @@ export function addCount(counts: CrossShardCounts, kind: CrossShardKind, amount 
 }
 
 /**
- * Counts a successful call if its keys are in more than one shard. For a scan, the bounds of its range count as its
- * keys.
+ * Returns whether a call's keys are in more than one shard. For a scan, the bounds of its range count as its keys.
  *
  * @param groupOf - Returns the id of the shard that has a key.
  */
-export function countCall(
-  counts: CrossShardCounts,
-  input: Input,
-  isHttp: boolean,
-  groupOf: (key: string) => number,
-): void {
+export function spansShards(input: Input, groupOf: (key: string) => number): boolean {
   const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
-  if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;
+  return keys.length > 1 && new Set(keys.map(groupOf)).size > 1;
+}
+
+/** Counts a successful call that spans shards. */
+export function countCall(counts: CrossShardCounts, input: Input, isHttp: boolean): void {
   if (input.op === 'transact') addCount(counts, isHttp ? 'transactions over HTTP' : 'transactions');
   // The history records an HTTP client's backup download as a `get` of many keys.
   else if (input.op === 'get') addCount(counts, isHttp && isBackup(input) ? 'backups' : 'getMany');

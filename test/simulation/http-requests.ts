@@ -115,8 +115,8 @@ export function parseHttpResponse(input: Input, { status, headers, body }: HttpR
   if (parsed.code === 'CONDITION_FAILED')
     return { failed: parsed.failed?.map(({ index, current }) => ({ index, current })) };
   if (status >= 300) throw errorOfResponse(body.toString());
-  const { revision, length, value } = parsed;
-  return { revision, length, value };
+  const { revision, length, value, results } = parsed;
+  return { revision, length, value, results };
 }
 
 /**

@@ -21,6 +21,7 @@ const SETTINGS = [
   'faults=isolate,crash,hung-disk',
   'recreateCluster=false',
   'placementEveryMs=0',
+  'callbackFraction=0',
 ];
 
 /** Returns the positions in `history` of the appends whose outcome is unknown. */

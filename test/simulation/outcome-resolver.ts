@@ -77,20 +77,24 @@ export class OutcomeResolver {
 
   /**
    * Returns the history with the unknown writes resolved: each gets its revision if the log has it, and the outcome
-   * 'not-applied' otherwise. Writes without a fingerprint (see `fingerprintOf`) stay unknown.
+   * 'not-applied' otherwise. Writes without a fingerprint (see `fingerprintOf`) stay unknown. So does a logged write
+   * with conditions, because the log does not show whether they held. A successful callback transaction, which reports
+   * no revision, gets its revision too.
    */
   resolve(history: History, logs: readonly CommittedLog[]): History {
     // `call` and `return` are positions in the history's order of events. A resolved write returns after all other
     // events, so it may still take effect at any time after its call.
     const lastPosition =
       history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
-    const hasUnknownWrites = history.some((op) => op.outcome === 'unknown' && fingerprintOf(op.input) !== null);
+    const hasUnknownWrites = history.some((op) => lacksRevision(op) && fingerprintOf(op.input) !== null);
     const revisions = this.#revisionsByFingerprint(hasUnknownWrites ? logs : []);
     return history.map((op) => {
-      const fingerprint = op.outcome === 'unknown' ? fingerprintOf(op.input) : null;
+      const fingerprint = lacksRevision(op) ? fingerprintOf(op.input) : null;
       if (fingerprint === null) return op;
       const revision = revisions.get(fingerprint);
+      if (op.outcome !== 'unknown') return { ...op, outcome: { revision } };
       if (revision === undefined) return { ...op, outcome: 'not-applied' };
+      if (op.input.op === 'transact' && op.input.when.length > 0) return op;
       return { ...op, return: lastPosition + 1, outcome: { revision } };
     });
   }
@@ -232,6 +236,11 @@ class SessionModel {
   }
 }
 
+/** Returns whether the operation has an unknown outcome, or succeeded with an empty result. */
+function lacksRevision({ outcome }: Operation): boolean {
+  return typeof outcome === 'string' ? outcome === 'unknown' : Object.keys(outcome).length === 0;
+}
+
 function returnPositionOf(op: Operation): number {
   return Number.isFinite(op.return) ? op.return : 0;
 }
@@ -250,14 +259,14 @@ function u64(view: DataView, offset: number): number {
 
 /**
  * Returns a string that identifies a write. It is unique because the workload never reuses a value or an increment's
- * amount. Returns null for a deletion, which has nothing unique, and for a conditional write, because the log does not
- * show whether its conditions held.
+ * amount. Returns null for a deletion, which has nothing unique. A transaction is identified by its last write
+ * of that kind, because a callback's earlier writes may be overwritten before they are sent.
  */
 function fingerprintOf(input: Input): string | null {
   if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;
   if (input.op === 'increment') return `${input.key} ${input.by}`;
-  if (input.op !== 'transact' || input.when.length > 0) return null;
-  for (const change of input.changes) {
+  if (input.op !== 'transact') return null;
+  for (const change of input.changes.toReversed()) {
     if ('put' in change) return `${change.put} ${change.value}`;
     if ('append' in change) return `${change.append} ${change.value}`;
     if ('increment' in change) return `${change.increment} ${change.by}`;

@@ -17,7 +17,7 @@
 // - options.ts: the options that a seed determines
 // - cluster.ts, node.ts, disk.ts, process-supervisor.ts: the nodes, their disks and their processes
 // - client-network.ts, listeners.ts: the path from a client to a node
-// - workload-runner.ts, workload.ts, http-client.ts: the clients and their calls
+// - workload-runner.ts, workload.ts, callback-transaction.ts, http-client.ts: the clients and their calls
 // - coordination-workload.ts: watches, locks and TTLs
 // - lease-workload.ts: reads under leases, and changes of their setting
 // - redis-workload.ts, access-workload.ts: Redis pipelines, transactions and scripts; users and revocations
@@ -33,11 +33,12 @@ import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { AccessWorkload } from './access-workload.js';
 import { BackupWorkload, type TakenBackup } from './backup-workload.js';
+import { CallbackTransaction } from './callback-transaction.js';
 import { ClientLoops, type WorkloadDeps } from './client-loops.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
 import { CoordinationWorkload } from './coordination-workload.js';
-import { type CrossShardCounts, countCall, countLoggedCommands } from './cross-shard-counts.js';
+import { addCount, type CrossShardCounts, countCall, countLoggedCommands, spansShards } from './cross-shard-counts.js';
 import { failedOperation, type InjectedFault } from './expected-failures.js';
 import { FaultBudget } from './fault-budget.js';
 import type { RunEvent, SimulationContext } from './faults/context.js';
@@ -59,7 +60,7 @@ import { ProcessSupervisor } from './process-supervisor.js';
 import { ReadinessCheck } from './readiness-check.js';
 import { RedisWorkload } from './redis-workload.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
-import { Workload } from './workload.js';
+import { Workload, type WorkloadRequest } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
 
 export interface SimulationOutcome {
@@ -336,11 +337,18 @@ export class Simulation implements SimulationContext {
       history: () => this.history,
       trace: this.trace,
       nodeIds,
-      onSuccess: (input, isHttp) =>
-        countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
+      onSuccess: (request, isHttp) => this.#countSuccess(request, isHttp),
       onConnected: (store, clock) => this.#coordination.start(store, clock),
       onUnexpectedError: this.#onUnexpectedError,
     });
+  }
+
+  #countSuccess(request: WorkloadRequest, isHttp: boolean): void {
+    const isCrossShard = spansShards(request.input, (key) => this.checker.groupOf(key));
+    if (request instanceof CallbackTransaction) {
+      this.report({ event: 'callback-transaction', ...request.summary, isCrossShard });
+      if (isCrossShard) addCount(this.#crossShardCounts, 'callback transactions');
+    } else if (isCrossShard) countCall(this.#crossShardCounts, request.input, isHttp);
   }
 
   #attachChecker(): void {

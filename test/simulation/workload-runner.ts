@@ -6,11 +6,12 @@ import { Client } from '../../ts/client/client.js';
 import type { Prng } from '../../ts/simulation/prng.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import { CallbackTransaction } from './callback-transaction.js';
 import type { ClientNetwork } from './client-network.js';
 import { HttpClient } from './http-client.js';
 import { toHttpRequest } from './http-requests.js';
 import { Violation } from './invariant-checker.js';
-import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
+import type { HistoryRecorder, Output } from './linearizability/history.js';
 import { clientAddressOf } from './node.js';
 import { ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
@@ -36,7 +37,7 @@ export interface WorkloadRunnerDeps {
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
   readonly nodeIds: readonly number[];
-  readonly onSuccess: (input: Input, isHttp: boolean) => void;
+  readonly onSuccess: (request: WorkloadRequest, isHttp: boolean) => void;
   /** Called when a real client has connected, with its key-value interface and its process's clock. */
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
   readonly onUnexpectedError: (error: unknown) => void;
@@ -190,18 +191,25 @@ export class WorkloadRunner {
     // `trace.write` is null unless a readable log was requested.
     if (trace.write !== null)
       trace.log(`client ${caller} invokes operation ${operationId}: ${JSON.stringify(request.input)}`);
+    const amendRequest = (): void => {
+      if (!(request instanceof CallbackTransaction)) return;
+      history.amend(operationId, request.input);
+      if (trace.write !== null) trace.log(`operation ${operationId} amounts to ${JSON.stringify(request.input)}`);
+    };
     this.inFlight++;
     try {
       const output = await client.perform(request);
+      amendRequest();
       history.returned(operationId, output, time.now());
       state.revision = Math.max(state.revision, maxRevisionOf(output));
       this.succeeded++;
-      this.#deps.onSuccess(request.input, client instanceof SimulatedHttpClient);
+      this.#deps.onSuccess(request, client instanceof SimulatedHttpClient);
       if (trace.write !== null)
         trace.log(`client ${caller} completes operation ${operationId}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
+      amendRequest();
       this.failed++;
       // `recordFailure` returns true if the outcome is unknown.
       if (recordFailure(history, operationId, request, error, time.now())) this.#unknownWrites++;
@@ -315,8 +323,8 @@ class SimulatedHttpClient implements WorkloadClient {
 
   connect(): void {}
 
-  supports({ input }: WorkloadRequest): boolean {
-    return toHttpRequest(input) !== null;
+  supports(request: WorkloadRequest): boolean {
+    return !(request instanceof CallbackTransaction) && toHttpRequest(request.input) !== null;
   }
 
   perform({ input }: WorkloadRequest): Promise<Output> {

@@ -3,6 +3,7 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/prng.js';
+import { CallbackTransaction } from './callback-transaction.js';
 import type { Change, Condition, HistoryRecorder, Input, ObservedEntry, Output } from './linearizability/history.js';
 import { keysWrittenBy } from './linearizability/tasks.js';
 
@@ -33,6 +34,8 @@ export interface WorkloadOptions {
    * whether a limit spares a key depends on the other keys.
    */
   readonly placementEveryMs?: number;
+  /** The fraction of calls that are callback transactions, whose `input` changes during the call. Default: 0. */
+  readonly callbackFraction?: number;
 }
 
 const SCAN_LIMIT = 4;
@@ -71,6 +74,9 @@ export class Workload {
 
   next(state: CallerState, readOnly = false): WorkloadRequest {
     const prng = this.#prng;
+    const { callbackFraction = 0 } = this.#options;
+    if (callbackFraction > 0 && prng.chance(callbackFraction))
+      return new CallbackTransaction({ prng, keys: this.keys, uniqueNumber: () => ++this.#counter }, readOnly);
     const isCrossShard = this.#hasShards && prng.chance(CROSS_SHARD_FRACTION);
     if (prng.chance(this.#options.readFraction) || readOnly) {
       if (isCrossShard) return this.#crossShardRead();
@@ -243,7 +249,7 @@ export class Workload {
       call: async (store) => {
         const result = await store.transact(changes as Operation<string, string>[], { when });
         if (result.ok) this.#lastTransaction = { keys: [...keysWrittenBy(input)], revision: result.revision };
-        return toTransactOutput(result);
+        return result.ok ? { revision: result.revision, results: result.results } : toTransactOutput(result);
       },
     };
   }

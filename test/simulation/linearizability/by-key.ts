@@ -118,5 +118,8 @@ function projectTransaction(
   const keyChanges: Change[] = changes.filter((change) => keyOfChange(change) === key);
   const conditions = when.filter((condition) => condition.key === key);
   if (keyChanges.length === 0) return null;
-  return { ...operation, input: { op: 'transact', when: conditions, changes: keyChanges } };
+  const changedKeys = changes.map(keyOfChange);
+  const results = output?.results?.filter((_, index) => changedKeys[index] === key);
+  const outcome = results === undefined ? operation.outcome : { ...output, results };
+  return { ...operation, outcome, input: { op: 'transact', when: conditions, changes: keyChanges } };
 }

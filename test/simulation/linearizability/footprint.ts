@@ -30,8 +30,9 @@ export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly str
   if (input.op === 'transact') for (const { key } of input.when) reads.add(key);
   for (const change of changesOf(input)) {
     const key = keyOfChange(change);
-    // A put or delete reads its key only if it returned the previous entry.
-    const readsKey = 'append' in change || 'increment' in change || output?.previous !== undefined;
+    // A put or delete reads its key only if it returned the previous entry, or whether there was one.
+    const revealsEntry = output?.previous !== undefined || ('delete' in change && output?.results !== undefined);
+    const readsKey = 'append' in change || 'increment' in change || revealsEntry;
     // A write that failed or was rejected counts as read-only, and its failure may depend on the key's value.
     if (readsKey || isReadOnly) reads.add(key);
     writes.add(key);

@@ -65,6 +65,13 @@ export interface ObservedEntry {
   readonly revision?: number | undefined;
 }
 
+/** The result of one change: `deleted` for a delete, `value` for an increment, and `length` for an append. */
+export interface ChangeResult {
+  readonly deleted?: boolean | undefined;
+  readonly value?: number | undefined;
+  readonly length?: number | undefined;
+}
+
 /**
  * An operation's result. An absent field was not observed and is not checked. `null` means that the key has no entry.
  */
@@ -81,6 +88,8 @@ export interface Output {
   readonly length?: number | undefined;
   /** For increment, the new value. */
   readonly value?: number | undefined;
+  /** For transact, the result of each change. */
+  readonly results?: readonly ChangeResult[] | undefined;
   /** For deleteRange, the number of deleted keys. */
   readonly count?: number | undefined;
   /**
@@ -119,10 +128,11 @@ export type History = readonly Operation[];
 
 /**
  * One line of the file. `op` is the operation's id. `ret` ends an operation with a result, and `info` (Jepsen's name)
- * ends it with an error.
+ * ends it with an error. `amend` replaces its request.
  */
 type Event =
   | { readonly ev: 'call'; readonly op: number; readonly t: number; readonly client: number; readonly in: Input }
+  | { readonly ev: 'amend'; readonly op: number; readonly in: Input }
   | { readonly ev: 'ret'; readonly op: number; readonly t: number; readonly out: Output }
   | { readonly ev: 'info'; readonly op: number; readonly t: number; readonly outcome: 'unknown' | 'not-applied' };
 
@@ -145,6 +155,11 @@ export class HistoryRecorder {
     const op = ++this.#lastOpId;
     this.#record({ ev: 'call', op, t, client, in: input });
     return op;
+  }
+
+  /** Replaces the request of an operation in progress. That of a callback transaction is known only at its end. */
+  amend(op: number, input: Input): void {
+    this.#record({ ev: 'amend', op, in: input });
   }
 
   returned(op: number, output: Output, t: number): void {
@@ -204,7 +219,11 @@ function addEvent(operations: Map<number, MutableOperation>, event: Event, posit
   const operation = operations.get(event.op);
   if (operation === undefined || operation.returnedAt !== undefined)
     throw new Error(`operation ${event.op} was never called or has already completed`);
-  if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('the event type must be call, ret or info');
+  if (event.ev === 'amend') {
+    operation.input = event.in;
+    return;
+  }
+  if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('the event type must be call, amend, ret or info');
   operation.returnedAt = event.t;
   operation.outcome = event.ev === 'ret' ? event.out : event.outcome;
   if (operation.outcome !== 'unknown') operation.return = position;

@@ -9,7 +9,8 @@
 // 4. Search for a legal order of each partition's tasks, the operations to be ordered (search.ts), using a model of the
 //    store (model.ts).
 //
-// shards.ts extends this to sharded histories. For examples, see ../linearizability.test.ts.
+// shards.ts extends this to sharded histories, and callback.ts to callback transactions. For examples, see
+// ../linearizability.test.ts.
 //
 // The store is assumed to be empty at the start. To model existing data, prepend completed puts from a separate client.
 import type { History, Operation } from './history.js';

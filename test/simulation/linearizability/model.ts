@@ -6,7 +6,8 @@
 // revision that a client observed together with the written key and value, and 0, which stands for any revision that no
 // client observed. Later observations rule out the wrong ones. The model does not check that an unused number exists
 // between the neighbouring revisions for such an unobserved one.
-import type { Change, Condition, Input, ObservedEntry, Output } from './history.js';
+import { isDeepStrictEqual } from 'node:util';
+import type { Change, ChangeResult, Condition, Input, ObservedEntry, Output } from './history.js';
 import {
   changesOf,
   type IsKnownWrite,
@@ -243,28 +244,32 @@ export class Model {
     if (input.op === 'transact' && input.when.some((item) => !conditionHolds(this.entryAt(state, item.key), item))) {
       return output === null ? overlay : null;
     }
-    for (const change of changesOf(input)) {
-      if (!this.#applyChange(state, overlay, change)) return output === null ? new Map() : null;
-    }
+    const results = changesOf(input).map((change) => this.#applyChange(state, overlay, change));
+    if (results.includes(null)) return output === null ? new Map() : null;
+    if (output?.results !== undefined && !isDeepStrictEqual(results, output.results)) return null;
     if (input.op === 'increment' && output?.value !== undefined) {
       if (overlay.get(this.#indexOf(input.key)) !== String(output.value)) return null;
     }
     return overlay;
   }
 
-  /** Adds one change to the overlay. Returns false if the store would reject it. */
-  #applyChange(state: State, overlay: Overlay, change: Change): boolean {
+  /** Adds one change to the overlay. Returns its result, or null if the store would reject it. */
+  #applyChange(state: State, overlay: Overlay, change: Change): ChangeResult | null {
     const keyIndex = this.#indexOf(keyOfChange(change));
     const before = overlay.has(keyIndex) ? overlay.get(keyIndex) : state.entries[keyIndex]?.value;
-    if ('put' in change) overlay.set(keyIndex, change.value);
-    else if ('delete' in change) overlay.set(keyIndex, null);
-    else if ('append' in change) overlay.set(keyIndex, (before ?? '') + change.value);
-    else {
-      const sum = sumOf(before ?? '0', change.by);
-      if (sum === null) return false;
-      overlay.set(keyIndex, sum);
+    if ('delete' in change) {
+      overlay.set(keyIndex, null);
+      return { deleted: typeof before === 'string' };
     }
-    return true;
+    if ('increment' in change) {
+      const sum = sumOf(before ?? '0', change.by);
+      if (sum === null) return null;
+      overlay.set(keyIndex, sum);
+      return { value: Number(sum) };
+    }
+    const after = 'put' in change ? change.value : (before ?? '') + change.value;
+    overlay.set(keyIndex, after);
+    return 'put' in change ? {} : { length: Buffer.byteLength(after) };
   }
 
   /** Like `#overlayOf`, for a range deletion. */
@@ -322,7 +327,7 @@ export class Model {
     const changes = changesOf(input);
     if (changes.some((change) => 'append' in change)) return true;
     const overlay: Overlay = new Map();
-    return changes.some((change) => !this.#applyChange(state, overlay, change));
+    return changes.some((change) => this.#applyChange(state, overlay, change) === null);
   }
 }
 

@@ -75,6 +75,7 @@ function describeResult(input: Input, output: Output): string {
   if (output.revision !== undefined) fields.push(`revision ${output.revision}`);
   if (output.length !== undefined) fields.push(`length ${output.length}`);
   if (output.value !== undefined) fields.push(`value ${output.value}`);
+  if (output.results !== undefined) fields.push(`results ${JSON.stringify(output.results)}`);
   if (output.count !== undefined) fields.push(`count ${output.count}`);
   if (output.previous !== undefined) fields.push(`previous ${describeObserved(output.previous)}`);
   return `returned ${fields.join(', ') || 'nothing'}`;

@@ -160,6 +160,7 @@ function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonl
   // The store refused the write, for example an increment of a non-number, which depends on the value.
   if (output?.refused === true) yield* changesOf(input).map(keyOfChange);
   if (input.op !== 'transact') return;
+  if (output?.results !== undefined) yield* input.changes.filter((change) => !('put' in change)).map(keyOfChange);
   for (const [index, condition] of input.when.entries()) {
     const failed = output?.failed?.some((item) => item.index === index) === true;
     if (!failed && !identifiesEntry(condition, isKnownWrite)) yield condition.key;
