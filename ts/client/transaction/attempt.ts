@@ -1,11 +1,12 @@
 // One run of a transaction's callback. Reads go to the cluster and are recorded, and writes are buffered. All keys here
 // are stored keys (entry-codec.ts).
-import { type Bytes, compareBytes } from '../../base/bytes.js';
+import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import type { RetainedBytes } from '../entry-codec.js';
 import type { Command } from '../options.js';
 import { intersect, type Range, resolveRange } from '../range.js';
-import type { RequestOptions, TransactionBackend } from './backend.js';
+import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
 import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';
 
@@ -23,13 +24,13 @@ export class Attempt {
   readonly #backend: TransactionBackend;
   readonly #options: RequestOptions;
   readonly #assertInTime: () => void;
-  readonly #reads = new ReadSet();
-  readonly #writes = new WriteSet();
+  /** The sets are created late and dropped early, because objects that outlive a request are costly to collect. */
+  #readSet: ReadSet | undefined;
+  #writeSet: WriteSet | undefined;
   #pointReadCount = 0;
   #pendingReadCount = 0;
   #hasEnded = false;
-  /** The first error of a read from the cluster. The attempt cannot commit then, even if the callback catches it. */
-  readError: unknown;
+  #requestError: unknown;
 
   constructor(backend: TransactionBackend, options: RequestOptions, assertInTime: () => void) {
     this.#backend = backend;
@@ -37,8 +38,23 @@ export class Attempt {
     this.#assertInTime = assertInTime;
   }
 
+  get #reads(): ReadSet {
+    this.#readSet ??= new ReadSet();
+    return this.#readSet;
+  }
+
+  get #writes(): WriteSet {
+    this.#writeSet ??= new WriteSet();
+    return this.#writeSet;
+  }
+
+  /** The reason why a read has failed. The attempt cannot commit then, even if the callback has caught the error. */
+  get readError(): unknown {
+    return this.#reads.overflowError ?? this.#requestError;
+  }
+
   get hasWrites(): boolean {
-    return !this.#writes.isEmpty;
+    return this.#writeSet?.isEmpty === false;
   }
 
   get hasPendingReads(): boolean {
@@ -55,26 +71,39 @@ export class Attempt {
     this.#writes.add(command);
   }
 
-  /** Reads keys as they are after the writes so far. The keys must not be modified afterwards. */
-  async read(keys: readonly Bytes[]): Promise<(StoredEntry | undefined)[]> {
-    this.#assertActive();
-    const writes = keys.map((key) => this.#writes.of(key));
-    const storedKeys = this.hasWrites ? keys.filter((_, i) => needsStoredEntry(writes[i] as KeyWrites)) : keys;
-    let stored: (StoredEntry | undefined)[];
-    this.#pendingReadCount++;
-    try {
-      this.#assertInTime();
-      stored = await (storedKeys.length === 0 ? [] : this.#backend.read(storedKeys, this.#options));
+  /**
+   * Reads keys as they are after the writes so far, and converts the entries with `decode`. It creates only one promise,
+   * because promises dominate the cost of a small transaction.
+   */
+  read<T>(keys: readonly RetainedBytes[], decode: (entries: StoredEntries) => T): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#assertActive();
+      const writes = this.hasWrites ? keys.map((key) => this.#writes.of(key)) : undefined;
+      const storedKeys = writes ? keys.filter((_, i) => needsStoredEntry(writes[i] as KeyWrites)) : keys;
+      const onEntries = (stored: StoredEntries): void => {
+        this.#pendingReadCount--;
+        try {
+          for (let i = 0; i < stored.length; i++) this.#reads.addKey(storedKeys[i] as RetainedBytes, stored[i]);
+          resolve(decode(writes ? applyWritesToEach(stored, writes) : stored));
+        } catch (error) {
+          reject(error);
+        }
+      };
+      const onError = (error: unknown): void => {
+        this.#pendingReadCount--;
+        this.#requestError ??= error;
+        reject(error);
+      };
       this.#pointReadCount++;
-      for (let i = 0; i < storedKeys.length; i++) this.#reads.addKey(storedKeys[i] as Bytes, stored[i]);
-    } catch (error) {
-      this.readError ??= error;
-      throw error;
-    } finally {
-      this.#pendingReadCount--;
-    }
-    let next = 0;
-    return writes.map((each) => applyWrites(needsStoredEntry(each) ? stored[next++] : undefined, each));
+      this.#pendingReadCount++;
+      try {
+        this.#assertInTime();
+        if (storedKeys.length === 0) onEntries([]);
+        else this.#backend.read(storedKeys, this.#options, onEntries, onError);
+      } catch (error) {
+        onError(error);
+      }
+    });
   }
 
   /** Scans a range as it is after the writes so far. Only the part that the caller consumes is recorded as read. */
@@ -82,10 +111,10 @@ export class Attempt {
     this.#assertActive();
     let remaining = limit;
     if (remaining === 0) return;
-    const scanned = this.#record(() => this.#reads.addRange());
+    const scanned = this.#reads.addRange();
     for await (const { key, stored, writes } of this.#mergeWithWrites(range, reverse, limit)) {
       if (stored !== undefined) {
-        this.#record(() => this.#reads.addKey(key, stored));
+        this.#reads.addKey(key, stored);
         scanned.count++;
       }
       scanned.range = intersect(range, resolveRange(reverse ? { gte: key } : { lte: key }));
@@ -123,7 +152,7 @@ export class Attempt {
         this.#assertInTime();
         next = await iterator.next();
       } catch (error) {
-        this.readError ??= error;
+        this.#requestError ??= error;
         throw error;
       } finally {
         this.#pendingReadCount--;
@@ -138,6 +167,7 @@ export class Attempt {
     if (this.#reads.hasConflict) return false;
     const parts = this.#reads.conditions();
     this.#writes.appendTo(parts);
+    this.#readSet = this.#writeSet = undefined;
     return this.#backend.commit(parts, this.#options);
   }
 
@@ -150,8 +180,10 @@ export class Attempt {
     if (conditions.length === 0 || (!hasRanges && this.#pointReadCount === 1)) return true;
     try {
       if (hasRanges || valueBytes > REREAD_BYTES_MAX) return await this.#backend.commit(conditions, this.#options);
-      const keys = conditions.map(({ key }) => key);
-      const entries = await this.#backend.read(keys, this.#options);
+      const keys = conditions.map(({ key }) => key as RetainedBytes);
+      const entries = await new Promise<StoredEntries>((resolve, reject) =>
+        this.#backend.read(keys, this.#options, resolve, reject),
+      );
       return conditions.every(({ number }, i) => number === (entries[i]?.revision ?? 0));
     } catch (cause) {
       if (!EraftError.is(cause)) throw cause;
@@ -163,17 +195,13 @@ export class Attempt {
     }
   }
 
-  /** Adds to the read set. If it is full, the attempt fails without validation. */
-  #record<T>(add: () => T): T {
-    try {
-      return add();
-    } catch (error) {
-      this.readError ??= error;
-      throw error;
-    }
-  }
-
   #assertActive(): void {
     if (this.#hasEnded) throw new TypeError('tx was used after its callback had ended. Is an await missing?');
   }
+}
+
+/** Returns one entry for each element of `writes`. `stored` has the entries of only those that need one. */
+function applyWritesToEach(stored: StoredEntries, writes: readonly KeyWrites[]): StoredEntries {
+  let next = 0;
+  return writes.map((each) => applyWrites(needsStoredEntry(each) ? stored[next++] : undefined, each));
 }

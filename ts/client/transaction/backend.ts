@@ -1,9 +1,9 @@
 // The requests that callback transactions send. All keys are stored keys, and all reads are linearizable.
-import type { Bytes, OwnedBytes } from '../../base/bytes.js';
+import type { OwnedBytes } from '../../base/bytes.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { abortError, type ClientLifecycle, type Turn } from '../call.js';
 import { BYTES_CODEC } from '../codecs.js';
-import { EntryCodec, RAW_ENTRIES, type RetainedBytes, retain } from '../entry-codec.js';
+import { EntryCodec, RAW_ENTRIES, type RetainedBytes } from '../entry-codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import { type Command, transactCommand } from '../options.js';
 import { ReadCall } from '../reads/call.js';
@@ -17,6 +17,9 @@ export interface RequestOptions {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
 }
+
+/** One element for each key that was read; undefined if the key does not exist. */
+export type StoredEntries = readonly (StoredEntry | undefined)[];
 
 const LINEARIZABLE = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: 0 };
 
@@ -43,14 +46,17 @@ export class TransactionBackend {
     this.#turn = turn;
   }
 
-  /** Reads at least one key, atomically. */
-  read(keys: readonly Bytes[], options: RequestOptions): Promise<(StoredEntry | undefined)[]> {
-    return new Promise((resolve, reject) => {
-      const deadline = this.#assertOpenAndGetDeadline(options);
-      const call = new ReadCall(deadline, resolve, reject, 'entries', STORED_ENTRIES, keys.map(retain), keys.length);
-      call.queueTimeoutMs = options.timeoutMs;
-      this.#reads.submit(call, keys, LINEARIZABLE, options.signal);
-    });
+  /** Reads at least one key, atomically. It either throws, or later calls `resolve` or `reject`. */
+  read(
+    keys: readonly RetainedBytes[],
+    options: RequestOptions,
+    resolve: (entries: StoredEntries) => void,
+    reject: (error: unknown) => void,
+  ): void {
+    const deadline = this.#assertOpenAndGetDeadline(options);
+    const call = new ReadCall(deadline, resolve, reject, 'entries', STORED_ENTRIES, keys, keys.length);
+    call.queueTimeoutMs = options.timeoutMs;
+    this.#reads.submit(call, keys, LINEARIZABLE, options.signal);
   }
 
   scan(options: ScanOptions): AsyncIterable<Entry<OwnedBytes, OwnedBytes>> {

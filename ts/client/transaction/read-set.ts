@@ -6,10 +6,11 @@
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
 // Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.
-import { type Bytes, byteLength, toLatin1 } from '../../base/bytes.js';
+import { type Bytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
+import { retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import { type Command, createCommand } from '../options.js';
 import { EMPTY_RANGE, type Range } from '../range.js';
@@ -21,10 +22,12 @@ export interface ScannedRange {
   count: number;
 }
 
+const NON_ASCII = /[\u0080-\uffff]/;
+
 /** Returns a string that identifies a key and sorts like it. */
 export function keyId(key: Bytes): string {
   if (typeof key !== 'string') return toLatin1(key);
-  return byteLength(key) === key.length ? key : toLatin1(Buffer.from(key));
+  return NON_ASCII.test(key) ? toLatin1(Buffer.from(key)) : key;
 }
 
 export class ReadSet {
@@ -35,12 +38,14 @@ export class ReadSet {
   hasConflict = false;
   /** The total size of the values that were read. */
   valueBytes = 0;
+  /** Set once a read has exceeded the limit of a transaction. */
+  overflowError: EraftError | undefined;
 
   get hasRanges(): boolean {
     return this.#ranges.length > 0;
   }
 
-  /** Records a read. `key` must not be modified afterwards. @throws ERAFT_BATCH_TOO_LARGE */
+  /** Records a read. @throws ERAFT_BATCH_TOO_LARGE */
   addKey(key: Bytes, entry: Entry<unknown, Uint8Array> | undefined): void {
     const id = keyId(key);
     const revision = entry?.revision ?? 0;
@@ -50,7 +55,7 @@ export class ReadSet {
       return;
     }
     this.#assertNotFull();
-    this.#keys.set(id, createCommand(COMMAND.revisionIs, key, undefined, revision));
+    this.#keys.set(id, createCommand(COMMAND.revisionIs, retain(key), undefined, revision));
     this.valueBytes += entry?.value.length ?? 0;
   }
 
@@ -71,9 +76,10 @@ export class ReadSet {
   #assertNotFull(): void {
     const readsMax = LIMITS.batchCommandsMax - 1; // The header of the transaction is a command too.
     if (this.#keys.size + this.#ranges.length < readsMax) return;
-    throw new EraftError(
+    this.overflowError ??= new EraftError(
       'ERAFT_BATCH_TOO_LARGE',
       `a transaction can read and write at most ${readsMax} keys and ranges; divide it, or read from a snapshot`,
     );
+    throw this.overflowError;
   }
 }

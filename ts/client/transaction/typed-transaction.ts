@@ -14,6 +14,7 @@ import {
 } from '../options.js';
 import { BOUNDS } from '../range.js';
 import type { Attempt } from './attempt.js';
+import type { StoredEntries } from './backend.js';
 
 /** Returns the codec of a handle. @throws TypeError if the handle belongs to another store or client. */
 export type CodecLookup = <K, V>(handle: KeyValue<K, V>) => EntryCodec<K, V>;
@@ -36,24 +37,21 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     return new TypedTransaction(this.#attempt, this.#codecOf(handle), this.#codecOf);
   }
 
-  async get(key: Input<K>, options?: never): Promise<V | undefined> {
-    const [entry] = await this.#read([key], options);
-    return entry && this.#codec.decodeValue(entry.value, entry.key);
+  get(key: Input<K>, options?: never): Promise<V | undefined> {
+    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeValue(entry.value, entry.key));
   }
 
-  async getEntry(key: Input<K>, options?: never): Promise<Entry<K, V> | undefined> {
-    const [entry] = await this.#read([key], options);
-    return entry && this.#codec.decodeEntry(entry);
+  getEntry(key: Input<K>, options?: never): Promise<Entry<K, V> | undefined> {
+    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeEntry(entry));
   }
 
-  async getMany(keys: readonly Input<K>[], options?: never): Promise<(Entry<K, V> | undefined)[]> {
-    if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
-    return (await this.#read([...keys], options)).map((entry) => entry && this.#codec.decodeEntry(entry));
+  getMany(keys: readonly Input<K>[], options?: never): Promise<(Entry<K, V> | undefined)[]> {
+    if (!Array.isArray(keys)) return Promise.reject(new TypeError('keys must be an array'));
+    return this.#read([...keys], options, (entries) => entries.map((entry) => entry && this.#codec.decodeEntry(entry)));
   }
 
-  async has(key: Input<K>, options?: never): Promise<boolean> {
-    const [entry] = await this.#read([key], options);
-    return entry !== undefined;
+  has(key: Input<K>, options?: never): Promise<boolean> {
+    return this.#read([key], options, ([entry]) => entry !== undefined);
   }
 
   scan(options: TransactionScanOptions<K> = {}): AsyncIterable<Entry<K, V>> {
@@ -72,7 +70,8 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
 
   put(key: Input<K>, value: Input<V>, options?: TtlOptions): void {
     validateOptionNames('a put in a transaction', options, PUT_OPTION_NAMES);
-    const [storedKey, bytes] = [this.#encodeKey(key), retain(this.#codec.encodeValue(value))];
+    const storedKey = this.#encodeKey(key);
+    const bytes = retain(this.#codec.encodeValue(value));
     this.#attempt.write(createCommand(COMMAND.put, storedKey, bytes, validateTtl(options), ttlFlags(options)));
   }
 
@@ -88,9 +87,13 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
     this.#attempt.write(incrementCommand(this.#encodeKey(key), by, /* no TTL */ 0));
   }
 
-  #read(keys: readonly unknown[], options: unknown) {
-    assertNoOptions('a read', options);
-    return this.#attempt.read(keys.map((key) => this.#encodeKey(key)));
+  #read<T>(keys: readonly unknown[], options: unknown, decode: (entries: StoredEntries) => T): Promise<T> {
+    try {
+      assertNoOptions('a read', options);
+      return this.#attempt.read(keys.map(this.#encodeKey, this), decode);
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   #encodeKey(key: unknown) {
