@@ -2,9 +2,9 @@
 // uWebSockets.js. Each entry pairs a decoder with valid samples, which the fuzzer mutates; see `Decoder` in
 // ../decoder.ts.
 import assert from 'node:assert/strict';
+import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { codecs } from '../../../ts/client/codecs.js';
 import { encodeScanCursor, rangeAfterCursor } from '../../../ts/client/reads/scan-cursor.js';
-import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { countCursorShards, decodeCursor, encodeCursor } from '../../../ts/client/watch/cursor.js';
 import type { BackendRequest } from '../../../ts/server/backends/backend.js';
 import { parseCredentials } from '../../../ts/server/credentials.js';
