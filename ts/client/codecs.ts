@@ -147,8 +147,13 @@ export const codecs = {
       encode(value) {
         const text = stringify(value, /* allowsToJson */ true);
         const normalized = normalize(text);
-        if (normalized === text || normalized === normalize(normalized)) return normalized;
-        throw new TypeError('the schema changes its own output, so a read would not return what was written');
+        let cause: unknown;
+        try {
+          if (normalized === text || normalized === normalize(normalized)) return normalized;
+        } catch (error) {
+          cause = error;
+        }
+        throw new TypeError('the schema rejects or changes its own output; write a codec to convert values', { cause });
       },
       decode: (bytes) => applySchema(schema, JSON_CODEC.decode(bytes)),
     };
@@ -175,6 +180,8 @@ const CODECS_BY_NAME: { readonly [Name in EncodingName]: Codec<Encoding[Name]> }
 /** Returns the codec that an argument of `KeyValue.as` selects. @throws TypeError */
 export function resolveCodec(choice: EncodingName | Codec<unknown>): Codec<unknown> {
   const codec = typeof choice === 'string' ? CODECS_BY_NAME[choice] : choice;
+  // A Zod schema has methods named encode and decode, which do not convert to bytes.
+  if ('~standard' in Object(codec)) throw new TypeError('a schema is not an encoding; pass codecs.json(schema)');
   if (typeof codec?.encode === 'function' && typeof codec.decode === 'function') return codec;
   const actual = typeof choice === 'string' ? `'${choice}'` : typeName(choice);
   throw new TypeError(

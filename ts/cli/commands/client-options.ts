@@ -2,7 +2,7 @@
 // parsing of keys and values.
 import { readFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
-import type { Command } from 'commander';
+import { type Command, InvalidArgumentError } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
@@ -197,11 +197,17 @@ export interface RangeFlags {
   readonly hexKey?: boolean;
 }
 
+function rejectRepetition(value: string, previous: string | undefined): string {
+  if (previous !== undefined)
+    throw new InvalidArgumentError('A command takes one range, so give this option only once.');
+  return value;
+}
+
 export function addRangeFlags(command: Command): Command {
   return command
-    .option('--prefix <prefix>', 'only keys that start with this')
-    .option('--from <key>', 'only keys greater than or equal to this key')
-    .option('--to <key>', 'only keys less than this key');
+    .option('--prefix <prefix>', 'only keys that start with this', rejectRepetition)
+    .option('--from <key>', 'only keys greater than or equal to this key', rejectRepetition)
+    .option('--to <key>', 'only keys less than this key', rejectRepetition);
 }
 
 export function rangeFromOptions(flags: RangeFlags): RangeOptions {
