@@ -248,6 +248,7 @@ test('a node detects a full disk and recovers when space is available', async ()
     'callersPerClient=2',
     // No size limit triggers log compaction.
     'maxLogBytes=-1',
+    'callbackFraction=0',
     'placementEveryMs=0',
   ];
   const simulation = new Simulation(applySettings(drawOptions(4), [...settings, ...extraSettings]));

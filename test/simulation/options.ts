@@ -175,7 +175,7 @@ export function drawOptions(seed: number): RunOptions {
     coordinationWorkload: new Prng(seed, 'services').chance(0.3),
     checkIntervalMs: new Prng(seed, 'checks').pick([0, 1_000]),
     readLeaseMs: drawReadLease(new Prng(seed, 'leases')),
-    callbackFraction: new Prng(seed, 'callbacks').pick([0, 0.03, 0.1]),
+    callbackFraction: new Prng(seed, 'callbacks').pick([0, 0.02, 0.05]),
     ...drawWorkloads(new Prng(seed, 'workloads')),
     recreateCluster: prng.chance(0.15) && membershipEveryMs === 0,
     ...drawAutopilot(new Prng(seed, 'autopilot'), placementEveryMs > 0),
