@@ -23,6 +23,7 @@ authNodeTest(
     for (const lt of ['b', 'z']) {
       assert.equal((await store.transact([], { when: [{ lt, count: 1 }] })).ok, false);
       await assert.rejects(store.transact([{ delete: 'a0' }], { when: [{ lt, count: 65 }] }), {
+        message: /^a range condition/,
         code: 'ERAFT_OUT_OF_RANGE',
       });
     }

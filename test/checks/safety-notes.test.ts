@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { listFiles, readText } from '../support/sources.js';
 
 /** Captures the text after `Tested:`, including its indented continuation lines. */
-const TESTED_LINE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
+const TESTED_LINE = /(?:\/\/[/!]?|\*) *Tested:(.*(?:\n *(?:\/\/[/!]?|\*) {2,}.*)*)/g;
 
 test('every test file that a SAFETY comment cites exists', () => {
   const testFiles = [...listFiles('test', ['.test.ts', '.txt']), ...listFiles('native/core/tests', ['.rs'])];

@@ -97,6 +97,10 @@ export class FakeNode implements ServedNode, ServedService {
     return this.leader.id === 0 ? 'no leader' : undefined;
   }
 
+  get canReachLeader(): boolean {
+    return this.leader.id !== 0;
+  }
+
   isShardLeaderless(): boolean {
     return false;
   }

@@ -68,6 +68,11 @@ for (const backend of HTTP_BACKENDS) {
             [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/kv/a')],
             [429, 429, 404],
           );
+          // A write with an Idempotency-Key also needs the meta group.
+          const noLeader = { ...node.service.leader, id: 0 };
+          t.mock.getter(node.service, 'leader', () => noLeader);
+          const keyed = await httpJson(port, '/v1/kv/a', { method: 'DELETE', headers: { 'Idempotency-Key': 'k' } });
+          assert.deepEqual([keyed.status, await statusOf('/v1/kv/a')], [429, 404]);
         },
         // Scans are limited by `httpDownloadsMax`, and other requests by `httpRequestsMax`. With a limit of 1, even one
         // request takes more than half of the slots.

@@ -60,12 +60,12 @@ export function encodeSystemScan(first: string, end: string, limit: number, reve
   return encodeScan(first, end, limit, reverse, /* keysOnly */ false);
 }
 
-/** The meta group's rows of user data: the user table, and the totals of the users' idempotency keys. */
-export const USER_ROWS = ['users', 'idempotency'] as const;
-export type UserRow = (typeof USER_ROWS)[number];
+/** The meta group's rows that a backup must include: the user table, and the totals of the users' idempotency keys. */
+export const META_ROWS = ['users', 'idempotency'] as const;
+export type MetaRow = (typeof META_ROWS)[number];
 
-/** Encodes a frame that reads one of `USER_ROWS`. The page is empty if the row has never been written. */
-export function encodeUsersScan(keysOnly: boolean, row: UserRow = 'users'): Uint8Array {
+/** Encodes a frame that reads one of `META_ROWS`. The page is empty if the row has never been written. */
+export function encodeUsersScan(keysOnly: boolean, row: MetaRow = 'users'): Uint8Array {
   return encodeScan(row, /* end */ '', /* limit */ 1, /* reverse */ false, keysOnly);
 }
 

@@ -45,6 +45,8 @@ export interface NodeView {
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;
+  /** True if this node can reach the leader of any group. */
+  readonly canReachLeader: boolean;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */

@@ -94,7 +94,7 @@ test('a user who has filled its share keeps its old keys, leaves room for others
 
 test('a failed condition is repeated after it has become true, and its large value is not stored', async () => {
   await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: 'm' });
-  await harness.runUntilDone(harness.textKv.put('z', 'v'.repeat(100_000)));
+  await harness.runUntilDone(harness.textKv.put('z', 'v'.repeat(129)));
   const write: HttpWrite = {
     ...increment('a'),
     when: [

@@ -160,3 +160,17 @@ test('a range stays locked across a split and a restart, and is then released in
   await waitForNoTransactions(harness);
   assert.ok(await harness.runUntilDone(ifCount(kv, ALL, 6)));
 });
+
+test('a range condition counts deleted keys whose values exceed the budget of one prepare step', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '5' });
+  const kv = harness.textKv;
+  const keys = Array.from({ length: 70 }, (_, i) => `1/${i}`);
+  for (const key of keys) await harness.runUntilDone(kv.put(key, 'v'.repeat(LIMITS.valueBytesMax)));
+  const inCoordinator = Array.from({ length: 100 }, (_, i) => `7/${i}`);
+  const deletions = [...inCoordinator, ...keys].map((key) => ({ delete: key }));
+  const when = [
+    { key: '7', exists: false },
+    { prefix: '1/', count: keys.length },
+  ];
+  assert.equal((await harness.runUntilDone(kv.transact(deletions, { when }))).ok, true);
+});

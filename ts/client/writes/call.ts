@@ -112,6 +112,15 @@ function skipFailedConditions(result: ResultReader): void {
 /** A transaction's conditions failed, and their current entries did not fit in the response. Nothing was changed. */
 class EntriesOmittedError extends Error {}
 
+/** Call it for a transaction with status `overLimit`. A range condition reports -1 as the failed operation's index. */
+export function assertRangesCounted(result: ResultReader): void {
+  if (result.number >= 0) return;
+  throw new EraftError(
+    'ERAFT_OUT_OF_RANGE',
+    'a range condition or scan of the transaction covers too much data to check; nothing was changed. Use a smaller range',
+  );
+}
+
 export function assertCommandOk(result: ResultReader, operation: string): void {
   const status = result.commandStatus;
   if (status === COMMAND_STATUS.ok) return;
@@ -124,6 +133,7 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
     );
   }
   if (status === COMMAND_STATUS.overLimit) {
+    if (operation === 'transaction') assertRangesCounted(result);
     const crossShardCause =
       operation === 'transaction'
         ? ', or the transaction reads more than 64 MiB, or more than 32 MiB of values from other shards'

@@ -7,7 +7,7 @@ import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import { encodeUsersScan, encodeUsersWrite, USER_ROWS, type UserRow } from '../../proto/system-frames.js';
+import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { StateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
@@ -58,13 +58,13 @@ export class UserStore {
   }
 
   /** Returns whether there is a user table or an idempotency key. Linearizable if the meta group has a leader. */
-  async hasUserRows(): Promise<boolean> {
+  async hasMetaRows(): Promise<boolean> {
     const { client, cluster } = this.#deps;
-    for (const row of USER_ROWS) if (revisionOf(await this.#scanLocal(/* keysOnly */ true, row)) > 0) return true;
+    for (const row of META_ROWS) if (revisionOf(await this.#scanLocal(/* keysOnly */ true, row)) > 0) return true;
     if (cluster.metaReplica.leader === 0) return false;
-    const readLatest = (row: UserRow) =>
+    const readLatest = (row: MetaRow) =>
       client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, revisionOf);
-    return (await Promise.all(USER_ROWS.map(readLatest))).some((revision) => revision > 0);
+    return (await Promise.all(META_ROWS.map(readLatest))).some((revision) => revision > 0);
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
@@ -79,7 +79,7 @@ export class UserStore {
    * Reads the table from the local state machine, without its value if `keysOnly` is set. Bypasses the client read
    * queues, so that a user cannot delay its own revocation by filling them.
    */
-  #scanLocal(keysOnly: boolean, row?: UserRow): Promise<Uint8Array> {
+  #scanLocal(keysOnly: boolean, row?: MetaRow): Promise<Uint8Array> {
     const { cluster, stateMachine, tags, turns } = this.#deps;
     if (cluster.metaReplica.isDiverged) return Promise.reject(cluster.metaReplica.divergedError());
     return new Promise((resolve, reject) => {

@@ -1,5 +1,6 @@
 // Charges range deletions and appends to a user's quota. Their work is known only from their results. Range
-// conditions are charged in advance, for the keys that they may count.
+// conditions are charged in advance, for one key more than they expect. One that fails across shards may scan that
+// many in each of its gaps (kv/txn/lock-plan.ts), which is not charged.
 import { toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';

@@ -96,7 +96,7 @@ export class BackupSource {
     try {
       const metaNode = snapshot.nodeByGroup.get(META_GROUP);
       yield* this.#streamWithRetry(
-        () => this.#streamUsers(metaNode === undefined ? undefined : () => streamPinned(META_GROUP, metaNode)),
+        () => this.#streamMetaRows(metaNode === undefined ? undefined : () => streamPinned(META_GROUP, metaNode)),
         (error) => error.code !== 'ERAFT_SNAPSHOT_LOST' && shouldRetry(),
       );
       for (const { group, node } of snapshot.shards) {
@@ -152,9 +152,9 @@ export class BackupSource {
    * @param streamPinned - Streams the group from the backup's cross-shard snapshot. Undefined if the group had no
    *   leader, in which case this node's replica is used.
    */
-  async *#streamUsers(streamPinned: (() => ByteStream) | undefined): ByteStream {
+  async *#streamMetaRows(streamPinned: (() => ByteStream) | undefined): ByteStream {
     const { stateMachine, userStore } = this.#deps;
-    if (!(await userStore.hasUserRows())) return;
+    if (!(await userStore.hasMetaRows())) return;
     if (streamPinned !== undefined) yield* streamPinned();
     else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#raftSnapshots.streamSnapshot(META_GROUP);
     else throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the first split yet');

@@ -70,7 +70,8 @@ interface Route {
   readonly bodyBytesMax: number;
 }
 
-const LEADERLESS = 'the shard of this key has no leader, and too many requests are already waiting; retry later';
+const LEADERLESS =
+  'a shard that this request needs has no leader, and too many requests are already waiting; retry later';
 const NO_BODY = new Uint8Array(0);
 /** POST requests that read or wait. Like a GET, they end when their credentials are revoked. */
 const REVOCABLE_PATHS: ReadonlySet<string> = new Set(['/v1/get', '/v1/watch', '/v1/lock/acquire']);
@@ -232,7 +233,8 @@ export class HttpApi {
       const writeChunk = (chunk: string | Uint8Array) => this.#writeChunk(response, caller, chunk);
       const result = await withConcurrencyLimit(concurrency, caller, (isBusy) => {
         const rejectIfBusyAndLeaderless = (key: Bytes): void => {
-          if (isBusy && node.isShardLeaderless(key)) throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
+          if (isBusy && (node.isShardLeaderless(key) || waitsForMetaLeader(request, node)))
+            throw new EraftError('ERAFT_OVERLOADED', LEADERLESS);
         };
         return handlers[handlerName]({
           request,
@@ -273,6 +275,13 @@ export class HttpApi {
   }
 }
 
+/** Returns true for a write with an Idempotency-Key if the meta group has no leader, while some shard has one. */
+function waitsForMetaLeader(request: BackendRequest, node: NodeView): boolean {
+  return (
+    node.leader.id === 0 && node.canReachLeader && !isGet(request.method) && request.header('idempotency-key') !== ''
+  );
+}
+
 export function buildRoutes({
   httpRequestsMax,
   httpDownloadsMax,
@@ -286,7 +295,8 @@ export function buildRoutes({
     active: 0,
   };
   const watches: ConcurrencyLimit = { description: 'watches are open', max: httpWatchesMax, active: 0 };
-  // Waiters have their own limit, so that they cannot keep a holder from renewing or releasing its lock.
+  // Waiters have their own limit, so that they leave the slots of `requests` to renewals and releases. They still count
+  // towards their user's connection quota, and can block that user's renewals by filling it.
   const lockWaiters: ConcurrencyLimit = { ...requests, description: 'requests are waiting for locks' };
   const route = (handlers: Record<string, keyof Handlers>, concurrency?: ConcurrencyLimit, bodyBytesMax = 0): Route => {
     const byMethod = new Map(Object.entries(handlers));
@@ -340,7 +350,7 @@ export function createHandlers(
     const key = parseIdempotencyKey(request.header('idempotency-key'));
     if (key === undefined) return plainWriter;
     const idempotent = { user: caller.name, key, endpoint: `${request.method} ${request.path}` };
-    return (write, { timeoutMs }) => idempotentWriter.write(idempotent, write, timeoutMs);
+    return (write, { timeoutMs, signal }) => idempotentWriter.write(idempotent, write, timeoutMs, signal);
   };
   const { locks } = KeyValueClient.extensionOf(kv);
   return {

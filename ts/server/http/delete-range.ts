@@ -1,4 +1,6 @@
 // DELETE /v1/range: deletes the keys in a range.
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { BOUNDS, type RangeOptions, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
@@ -13,15 +15,25 @@ export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<Htt
   const bounds = parseBounds(query);
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
   exchange.rejectIfBusyAndLeaderless(resolveRange(bounds).first);
-  const { revision, count } = await kv.deleteRange({
+  const deletion = kv.deleteRange({
     ...bounds,
     ...(limit === undefined ? {} : { limit }),
     reverse: query.flag('reverse'),
     timeoutMs: requestTimeoutMs(query),
     signal,
   });
+  const { revision, count } = await deletion.catch((error: unknown) => {
+    exchange.caller.chargeWorkToQuota(KEY_WORK * possiblyDeletedCount(error, limit));
+    throw error;
+  });
   exchange.caller.chargeWorkToQuota(KEY_WORK * count);
   return jsonResponse(200, { revision, count });
+}
+
+/** After a timeout or a disconnect, the step in flight may still delete as many keys as one command can. */
+function possiblyDeletedCount(error: unknown, limit = Number.POSITIVE_INFINITY): number {
+  if (!EraftError.is(error) || error.outcome !== 'unknown') return 0;
+  return Math.min(limit, (error.deletedCount ?? 0) + LIMITS.deleteRangeKeysMax);
 }
 
 /** An empty parameter usually comes from an unset variable, so it must never widen the range. */

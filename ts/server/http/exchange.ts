@@ -23,7 +23,8 @@ export interface Exchange {
   writeChunk(chunk: string | Uint8Array): Promise<void>;
   /**
    * Throws ERAFT_OVERLOADED if the key's shard has no leader, and over half of the route's limit on concurrent requests
-   * is in use. Requests that wait for an election thus leave the other half to other shards.
+   * is in use. Requests that wait for an election thus leave the other half to other shards. A write with an
+   * Idempotency-Key also needs a leader of the meta group.
    */
   rejectIfBusyAndLeaderless(key: Bytes): void;
 }

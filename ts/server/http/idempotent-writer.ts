@@ -14,8 +14,9 @@ import { createHash } from 'node:crypto';
 import type { Bytes } from '../../base/bytes.js';
 import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { abortError } from '../../client/call.js';
 import type { Condition } from '../../client/key-value.js';
-import { decodeOperationResults } from '../../client/writes/call.js';
+import { assertRangesCounted, decodeOperationResults } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import {
@@ -75,21 +76,34 @@ export class IdempotentWriter {
   }
 
   /**
-   * Executes the write, or returns the result of its first execution.
+   * Executes the write, or returns the result of its first execution. `signal` prevents further attempts.
    *
    * @throws EraftError ERAFT_OVERLOADED if the table is full, or any error of an ordinary write.
    * @throws HttpProblem IDEMPOTENCY_KEY_REUSED
    */
-  async write(request: IdempotentRequest, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
+  async write(
+    request: IdempotentRequest,
+    write: HttpWrite,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<HttpWriteResult> {
     const deadline = this.#clock.now() + timeoutMs;
-    const result = await retryLeaderChanges(this.#clock, deadline, () => this.#execute(request, write, deadline));
+    const result = await retryLeaderChanges(this.#clock, deadline, () =>
+      this.#execute(request, write, deadline, signal),
+    );
     return decodeWriteResult(result, write);
   }
 
   /** Sends the write until the meta group has executed it. The returned reader is at the transaction's result. */
-  async #execute(request: IdempotentRequest, write: HttpWrite, deadline: number): Promise<ResultReader> {
+  async #execute(
+    request: IdempotentRequest,
+    write: HttpWrite,
+    deadline: number,
+    signal?: AbortSignal,
+  ): Promise<ResultReader> {
     let isSplit = this.#service.shardMap.shards[0]?.group !== META_GROUP;
     do {
+      if (signal?.aborted) throw abortError(signal, 'not-applied');
       const frame = encodeTransaction(request, write, this.#limits, isSplit ? COMMAND_FLAG.crossShard : 0);
       const message = { frame, kind: FRAME.write, group: META_GROUP, timeoutMs: deadline - this.#clock.now() };
       const result = await requestAsClient(this.#service, message, FRAME.writeReply, (body) => new ResultReader(body));
@@ -150,6 +164,7 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
     case COMMAND_STATUS.notANumber:
       throw new EraftError('ERAFT_NOT_A_NUMBER', 'the stored value is not a decimal integer; nothing was written');
     case COMMAND_STATUS.overLimit:
+      assertRangesCounted(result);
       throw new EraftError(
         'ERAFT_OUT_OF_RANGE',
         'the result would exceed the value size limit or the safe integer range; nothing was written',

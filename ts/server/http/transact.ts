@@ -23,7 +23,7 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
   // shard is checked, even if the transaction spans several shards.
   for (const operation of write.operations.slice(0, 1))
     exchange.rejectIfBusyAndLeaderless(operationCommand(operation).key);
-  // A range condition scans at most one key more than it expects.
+  // As in `WorkMeter`, a range condition is charged for one key more than it expects.
   for (const condition of write.when) {
     if ('count' in condition)
       exchange.caller.chargeWorkToQuota(KEY_WORK * Math.min(condition.count + 1, LIMITS.deleteRangeKeysMax));

@@ -362,6 +362,7 @@ fn forge_store_format(path: &Path, version: u32, families: &[&str]) {
 fn a_store_of_another_format_is_refused_without_changing_any_data() {
     for (version, families) in [
         (5, &[][..]),
+        (FORMAT_VERSION - 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY]),
         (FORMAT_VERSION + 1, &[CHANGE_LOG_FAMILY, "unknown"]),
     ] {

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::delete_range::RangeScanner;
-use super::idempotency::{IdempotencyTable, IdempotencyTotals};
+use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTotals};
 use super::locks::execute_lock;
 use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
@@ -17,7 +17,6 @@ use super::redis::RedisExecutor;
 use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
 use super::staged_data::StagedData;
 use super::users::replace_users;
-use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::command::{BatchView, Command, Commands, flag, kind};
 use crate::store::StoreError;
 use crate::store::expiry::ttl::{expire, touch};
@@ -71,7 +70,7 @@ impl<'a> CommandDispatcher<'a> {
             results_max,
         );
         if batch.is_idempotent {
-            self.results.limit_values(SESSION_RESULT_BYTES_MAX);
+            self.results.limit_values(ENTRY_VALUES_BYTES_MAX);
         }
         let mut commands = batch.commands();
         let mut revision = first_revision;

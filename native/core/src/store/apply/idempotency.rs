@@ -32,7 +32,7 @@ use crate::bytes::u64_at;
 use crate::command::Idempotency;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, group_prefix};
+use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, RowRange, group_prefix};
 use crate::store::db::value::StoredValue;
 
 const ENTRY_TAG: &[u8] = b"ie";
@@ -43,6 +43,8 @@ const ID_BYTES: usize = 2 * HASH_BYTES;
 
 /// The size of an entry without its results. It also bounds the number of entries.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
+/// The most bytes of failed conditions' values in an entry, so that they cannot fill the table.
+pub(super) const ENTRY_VALUES_BYTES_MAX: usize = 128;
 /// The most expired entries that one transaction deletes.
 const DELETIONS_MAX: usize = 32;
 /// What the cost budget is charged for reading a row, in addition to its length.
@@ -202,6 +204,12 @@ pub(in crate::store) fn is_valid_idempotency_row(key: &[u8], bytes: &[u8]) -> bo
         Some((USER_TAG, user)) => user.len() == HASH_BYTES && bytes.is_empty(),
         _ => key == IDEMPOTENCY_TOTALS_KEY && bytes.len() == 16,
     }
+}
+
+/// Returns the range of the rows whose number is an expiry time.
+pub(in crate::store) fn queue_row_range(group_keyspace: u32) -> RowRange {
+    let row_key = |position| [&group_prefix(group_keyspace)[..], &queue_key(position)].concat();
+    (row_key(0), row_key(u64::MAX))
 }
 
 fn entry_key(id: &[u8]) -> Vec<u8> {

@@ -10,10 +10,11 @@
 //! entry would let its request run again.
 
 use super::published::PublishedGroups;
+use crate::store::apply::idempotency::queue_row_range;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_prefix, log_base_key,
-    state_key, tagged_row_range,
+    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_prefix, group_prefix,
+    log_base_key, state_key, tagged_row_range,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -78,6 +79,30 @@ fn rebase_expiry_times(
         database.write(batch.finish(), /* no_slowdown */ false)?;
     }
     Ok(timers.status()?)
+}
+
+/// Moves the expiry times of a group's idempotency keys to the merged clock. If that clock is
+/// ahead, they would otherwise expire early, and a retried request would be executed again.
+fn rebase_idempotency_keys(
+    database: &Database,
+    snapshot: &ReadSnapshot,
+    ttl_shift_ms: u64,
+) -> Result<(), StoreError> {
+    let keyspace = snapshot.descriptor().group_keyspace.id();
+    let mut rows = snapshot.iterator(queue_row_range(keyspace));
+    let mut batch = WriteBatchBuilder::default();
+    while ttl_shift_ms > 0 && rows.item().is_some() {
+        batch.start();
+        while let Some((key, row)) = rows.item().filter(|_| batch.bytes() < BATCH_BYTES) {
+            let mut stored = StoredValue::parse(row)?;
+            // These rows hold their expiry time in the revision field.
+            stored.revision = stored.revision.saturating_add(ttl_shift_ms);
+            batch.put_value(&group_prefix(keyspace), &key[PREFIX_BYTES..], stored);
+            rows.advance();
+        }
+        database.write(batch.finish(), /* no_slowdown */ false)?;
+    }
+    Ok(rows.status()?)
 }
 
 /// Returns the shards ordered by start key, and then by group id. A split gives the upper keys
@@ -165,6 +190,7 @@ pub(in crate::store) fn merge_rows(
         let lock_shift_ms = applied.time - position.time;
         let snapshot = published.snapshot(*shard)?;
         rebase_expiry_times(database, &snapshot, ttl_shift_ms, lock_shift_ms, owns_key)?;
+        rebase_idempotency_keys(database, &snapshot, ttl_shift_ms)?;
     }
     if groups.len() > 1 {
         delete_sessions(database, merged)?;

@@ -82,6 +82,8 @@ fn read_requested(
         let current;
         let mut item = match wanted {
             Wanted::Nothing => request,
+            // A range condition needs the answer, and the next prepare command has a new budget.
+            Wanted::Existence if !data.budget.allows_existence_check() => break,
             Wanted::Existence => TxnItem::from_existence(request.key, data.exists(request.key)?),
             Wanted::Value => {
                 // If the key was written recently, `current` only points into `overlay`, the

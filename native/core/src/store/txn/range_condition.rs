@@ -23,6 +23,9 @@ use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER};
 use crate::store::apply::staged_data::StagedData;
 
+/// Takes the place of the failed operation's index if a range condition rejects a transaction.
+const NO_OPERATION: i64 = -1;
+
 /// Returns whether the condition holds, or a rejection if finding out would exceed a limit.
 pub(in crate::store) fn count_holds(
     data: &mut StagedData<'_>,
@@ -42,7 +45,10 @@ pub(in crate::store) fn count_holds(
         rejection = rejection.or((!is_exact).then_some(Outcome::rejected(OVER_LIMIT)));
     }
     Ok(match rejection {
-        Some(rejection) if count <= expected => Err(rejection),
+        Some(rejection) if count <= expected => Err(Outcome {
+            number: NO_OPERATION,
+            ..rejection
+        }),
         _ => Ok(count == expected),
     })
 }
@@ -60,7 +66,7 @@ fn count_imported(
         if item.state == ItemState::PartlyCountedGap {
             status = Some(OVER_LIMIT);
         } else if item.exists().is_none() {
-            // The prepare command had no budget left to look the key up.
+            // The key was locked without a lookup, so it may or may not exist.
             status = status.or(Some(RETRY_LATER));
         }
         count = count.saturating_add(match item.state {
