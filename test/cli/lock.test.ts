@@ -30,6 +30,14 @@ test('arguments reach the program unchanged, and a program that cannot start giv
   assert.equal((await run('printf', '%s,', '--help', '--', '-e', '$a b')).stdout, '--help,--,-e,$a b,');
 });
 
+test('the command inherits the umask of the caller', TIMEOUT, async (t) => {
+  const previous = process.umask(0o027);
+  t.after(() => process.umask(previous));
+  const session = await startScript('umask', 'echo $(umask) started');
+  await session.closed;
+  assert.match(session.output, /027 started/);
+});
+
 test('if the lock is taken, --wait-ms 0 runs nothing and leaves the queue', TIMEOUT, async () => {
   const held = await kv.lock('c');
   const { code, stdout } = await eraft(['lock', 'c', '--wait-ms', '0', '--', 'echo', 'ran'], { env });

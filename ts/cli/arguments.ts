@@ -28,6 +28,9 @@ export function moveCommandToFront(program: Command, argv: readonly string[]): s
     remaining.shift();
   }
   if (names.length === 0) rejectForeignCommand(remaining);
+  // main.ts prepares the process for these commands before any parsing, and looks only at the first argument.
+  if (options.length > 0 && (names[0] === 'serve' || names[0] === 'cluster'))
+    throw new UsageError(`options precede '${names[0]}'`, 'only client commands allow that', 'put the command first');
   return [...names, ...options, ...remaining];
 }
 

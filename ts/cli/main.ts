@@ -12,6 +12,7 @@ import { checkOpenFilesLimit } from '../base/process-limits.js';
 import { exitCodeOf, renderError } from './exit.js';
 import { setV8Flags } from './serve/v8.js';
 import { ignoreSighupIfDetached } from './signals.js';
+import { restrictUmask } from './umask.js';
 
 /** After a command finishes, the process waits at most this long for its pending stderr output to be read. */
 const EXIT_GRACE_MS = 2_000;
@@ -19,14 +20,15 @@ const EXIT_GRACE_MS = 2_000;
 /** Runs one command. `argv` excludes the program name. */
 export async function main(argv: readonly string[]): Promise<number> {
   ignoreSighupIfDetached();
-  process.umask(0o077); // files that commands create contain data or private keys
-  if (argv[0] === 'serve') setV8Flags();
+  restrictUmask();
+  const command = argv[0]?.toLowerCase();
+  if (command === 'serve') setV8Flags();
   // Without a listener, a failed write would crash the process with a stack trace. `write` in io.ts reports the failure
   // to its caller instead.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
   try {
     // Checked first, because loading the modules already fails under a very low limit.
-    if (argv[0] === 'serve' || argv[0] === 'cluster') checkOpenFilesLimit();
+    if (command === 'serve' || command === 'cluster') checkOpenFilesLimit();
     const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
     return await runProgram(argv, PROCESS_IO);
   } catch (error) {

@@ -7,6 +7,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { constants } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { withInheritedUmask } from './umask.js';
 
 const POLL_MS = 10;
 /** Reads the id of the group, and kills the group when its input ends, as it does even if this process gets SIGKILL. */
@@ -26,7 +27,7 @@ export class ProcessGroup {
     this.#watchdog = spawn('/bin/sh', ['-c', WATCHDOG_SCRIPT], { detached: true, stdio: ['pipe', 'ignore', 'ignore'] });
     // An image without a shell runs the child without a watchdog.
     this.#watchdog.on('error', () => undefined).unref();
-    const child = spawn(program, args, { detached: true, stdio: 'inherit', env });
+    const child = withInheritedUmask(() => spawn(program, args, { detached: true, stdio: 'inherit', env }));
     this.#id = child.pid;
     if (child.pid !== undefined) this.#watchdog.stdin?.on('error', () => undefined).write(`${child.pid}\n`);
     this.exited = once(child, 'exit').then(([code, signal]) => code ?? exitStatusOfSignal(signal));

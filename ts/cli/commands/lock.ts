@@ -6,6 +6,7 @@
 // Why:     every path out of `#runCommand` stops the group. If this process dies, the group's watchdog kills it.
 // Assumes: this process is not paused, and the command's processes stay in their group and accept its signals. Another
 //          holder can start before a lost lock is noticed; only the fencing token protects against that.
+//          The watchdog needs /bin/sh. Without it, the command keeps running if this process dies.
 // Tested:  test/cli/lock.test.ts
 import { once } from 'node:events';
 import type { Command } from 'commander';
