@@ -1,5 +1,6 @@
 // Tests long queues of calls, and putAll. The cluster answers one small batch at a time, so a few calls form a backlog.
 import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { MiB } from '../../ts/base/limits.js';
@@ -8,8 +9,8 @@ import { createCommand } from '../../ts/client/options.js';
 import { PUT_ALL_WINDOW } from '../../ts/client/put-all.js';
 import { WriteBacklog, WriteQueue } from '../../ts/client/writes/batch-queue.js';
 import type { WriteCall } from '../../ts/client/writes/call.js';
-import { COMMAND } from '../../ts/proto/command-batch.js';
-import { readFrameHeader } from '../../ts/proto/frame.js';
+import { COMMAND, decodeCommands } from '../../ts/proto/command-batch.js';
+import { frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import { createFixture, createFixtureFor, TEST_LIMITS, type Tracked, track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
@@ -17,11 +18,11 @@ import { errorSummary } from './outcome-helpers.js';
 const statesOf = (calls: Tracked<unknown>[]) => [...new Set(calls.map(({ state }) => state))];
 
 /** Returns a client of two shards, with one write per batch. `serve` answers one request for the key 'a' per second. */
-async function slowCluster(waitsInQueue = true) {
+async function slowCluster(waitsInQueue = true, limits = TEST_LIMITS) {
   const fixture = createFixtureFor(new FakeCluster(), { waitsInQueue });
   const { kv, model, transport, clock } = fixture;
   model.split('m');
-  transport.up({ ...TEST_LIMITS, batchCommandsMax: 1 });
+  transport.up({ ...limits, batchCommandsMax: 1 });
   for (const key of ['a', 'z']) void kv.put(key, '');
   await clock.advance(100);
   const held: Buffer[] = [];
@@ -122,6 +123,55 @@ test('a lock renewal overtakes a backlog of writes, but an unlock does not', () 
     queue.drain().map(({ commands }) => commands[0]?.kind),
     [renew, renew, renew, put, put, put, unlock, put],
   );
+});
+
+test('an unlock waits behind a backlog that advances, also on close', async () => {
+  for (const closes of [false, true]) {
+    const { kv, held, serve, appendMany } = await slowCluster(true, { ...TEST_LIMITS, inflightBatchesMax: 1 });
+    appendMany();
+    const controller = new AbortController();
+    track(kv.lock('b', { signal: controller.signal }));
+    if (closes) track(kv.close());
+    else controller.abort();
+    await serve(20);
+    assert.deepEqual(
+      held.map((frame) => decodeCommands(frameBody(frame))[0]?.kind),
+      [COMMAND.unlock],
+    );
+  }
+});
+
+test('a shard whose last answer reported a split does not count as unresponsive', async () => {
+  const { kv, model, transport, clock, serve } = await slowCluster(true, { ...TEST_LIMITS, inflightBatchesMax: 1 });
+  const hold = transport.actionFor;
+  transport.actionFor = createFixture().transport.actionFor;
+  model.split('t');
+  const moved = track(kv.put('z', ''));
+  await clock.advance(1_000);
+  transport.actionFor = hold;
+  track(kv.put('a', ''));
+  const queued = track(kv.put('n', ''));
+  await serve(5);
+  assert.deepEqual([moved.state, queued.state], ['fulfilled', 'pending']);
+});
+
+test('concurrent putAll calls stay within the limits of the queue', async () => {
+  for (const limit of [{ queueCommandsMax: 10 }, { queueBytesMax: 500 }]) {
+    const { kv, clock } = createFixtureFor(new FakeCluster(), limit);
+    const entries = Array.from({ length: 50 }, (_, i) => ({ key: `k${i}`, value: '' }));
+    const loads = [1, 2, 3].map(() => track(kv.putAll(entries)));
+    await clock.advance(100);
+    assert.deepEqual(statesOf(loads), ['fulfilled']);
+  }
+});
+
+test('a failed putAll destroys an idle stream', async () => {
+  const source = new Readable({ objectMode: true, read: () => undefined });
+  const controller = new AbortController();
+  const load = createFixture().kv.putAll(source, { signal: controller.signal });
+  controller.abort();
+  await assert.rejects(load, { code: 'ERAFT_ABORTED' });
+  assert.ok(source.destroyed);
 });
 
 test('during an outage, putAll reads one window of entries or bytes, then closes its source', async () => {

@@ -211,7 +211,7 @@ function createComponents(options: KeyValueClientOptions) {
   const backend = new TransactionBackend(reads, writes, scanner, lifecycle, turn);
   const transactions = new TransactionRunner(backend, lifecycle, keepAliveClock, random, timeoutMs);
 
-  const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random);
+  const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random, waitsInQueue);
   const poller = new ChangePoller(changeLog, shardMap, clock, random);
   const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
   const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
@@ -233,6 +233,7 @@ function createComponents(options: KeyValueClientOptions) {
       reads,
       cachedReads,
       writes,
+      backlog,
       transactions,
       scanner,
       watcher,

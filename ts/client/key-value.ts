@@ -576,9 +576,11 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
   put(key: Input<K>, value: Input<V>, options?: WriteOptions & TtlOptions): Promise<WriteResult<T>>;
   /**
    * Stores any number of entries in bounded memory. Reading from `entries` pauses while 16,384 entries or 16 MiB are
-   * unconfirmed. The load is not atomic. If a key occurs twice, the later entry wins.
+   * unconfirmed, or half of `queueCommandsMax` or `queueBytesMax` if that is less. The load is not atomic.
+   * If a key occurs twice, the later entry wins.
    *
-   * @param entries - An array, generator, stream or scan. It is closed after the first failure.
+   * @param entries - An array, generator, stream or scan. It is closed after the first failure: a Node.js stream at
+   *   once, and any other source when its pending read has ended.
    * @param options.timeoutMs - Applies to each entry, not to the whole load.
    * @returns The number of entries.
    * @throws {@link EraftError} If any entry may have been stored, the error's `outcome` is `'unknown'`, `storedCount`

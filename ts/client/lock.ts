@@ -378,11 +378,10 @@ class LockRequest {
   async #end(reason: unknown): Promise<void> {
     if (!this.#ended.signal.aborted) {
       this.#removeTimersAndListeners();
-      const deadline = this.#clock.now() + Math.min(this.#timeoutMs, this.#ttlMs);
       this.#unlockResult = this.#changeLog
-        .submitCommand(createCommand(COMMAND.unlock, this.#name, this.#id), deadline)
+        .queueCommand(createCommand(COMMAND.unlock, this.#name, this.#id), Math.min(this.#timeoutMs, this.#ttlMs))
         .catch(() => undefined);
-      // The abort listeners run before the unlock command is sent, because `submitCommand` only queues it until the end
+      // The abort listeners run before the unlock command is sent, because `queueCommand` only queues it until the end
       // of this event-loop iteration.
       this.#ended.abort(reason);
     }

@@ -133,7 +133,10 @@ export abstract class Pipeline {
    */
   admit(isQueueHalfFull: boolean): void {
     const now = this.turn.now();
-    this.#waitingSince = this.isIdle ? now : Math.min(this.#waitingSince, now);
+    const { isIdle } = this;
+    // However the earlier requests ended, the group owes no answer to them.
+    if (isIdle) this.#unansweredSince = Number.POSITIVE_INFINITY;
+    this.#waitingSince = isIdle ? now : Math.min(this.#waitingSince, now);
     if (!isQueueHalfFull || !this.isStalled) return;
     const message = `shard ${this.group} is not responding, and the client's queue is at least half full. Retry later`;
     throw new EraftError('ERAFT_OVERLOADED', message);
@@ -156,7 +159,7 @@ export abstract class Pipeline {
     return Math.min(this.#limiter.progress.advancedAt(turn), this.#unansweredSince);
   }
 
-  /** Records that the group has served a request, which is no longer counted as in flight. */
+  /** Records that the group has served or finally refused a request, which is no longer counted as in flight. */
   protected recordAnswer(now: number): void {
     this.#unansweredSince = this.#inflightFrames > 0 ? now : Number.POSITIVE_INFINITY;
   }

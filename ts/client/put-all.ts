@@ -1,9 +1,11 @@
 // Implements `KeyValue.putAll`: reads entries from an iterable only as fast as the cluster stores them.
 import { ERRORS, EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
+import { COMMAND_HEADER_BYTES } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError } from './call.js';
 import { validateOptionNames } from './options.js';
+import type { WriteBacklog } from './writes/batch-queue.js';
 
 /** Reading pauses when the unconfirmed entries reach either limit, and resumes at half of both. */
 export const PUT_ALL_WINDOW = { entries: 16_384, bytes: 16 * MiB } as const;
@@ -11,12 +13,13 @@ export const PUT_ALL_WINDOW = { entries: 16_384, bytes: 16 * MiB } as const;
 /** `revision` is ignored. It is accepted so that the entries of a scan can be passed unchanged. */
 const ENTRY_FIELDS = ['key', 'value', 'ttlMs', 'revision'];
 
-/** Starts one put and returns its size in bytes. It either throws, or calls one of the callbacks later. */
+/** Starts one put and returns the bytes of its key and value. It either throws, or calls one of the callbacks later. */
 type SubmitPut<E> = (entry: E, onStored: () => void, onFailed: (error: unknown) => void) => number;
 
 export async function putAll<E extends object>(
   entries: Iterable<E> | AsyncIterable<E>,
   submit: SubmitPut<E>,
+  backlog: WriteBacklog,
   signal: AbortSignal | undefined,
 ): Promise<{ count: number }> {
   if (
@@ -25,11 +28,13 @@ export async function putAll<E extends object>(
     !(Symbol.iterator in entries || Symbol.asyncIterator in entries)
   )
     throw new TypeError('entries must be an iterable or async iterable of { key, value }');
-  return { count: await new BulkLoad(submit).run(entries, signal) };
+  return { count: await new BulkLoad(submit, backlog).run(entries, signal) };
 }
 
 class BulkLoad<E extends object> {
   readonly #submit: SubmitPut<E>;
+  readonly #backlog: WriteBacklog;
+  readonly #window: { readonly entries: number; readonly bytes: number };
   #submittedCount = 0;
   #notAppliedCount = 0;
   #pendingCount = 0;
@@ -40,7 +45,11 @@ class BulkLoad<E extends object> {
   #resumeReading: (() => void) | undefined;
   #onFinished: (() => void) | undefined;
 
-  constructor(submit: SubmitPut<E>) {
+  constructor(submit: SubmitPut<E>, backlog: WriteBacklog) {
+    // Every unconfirmed entry may return to the client's queue, which refuses writes to a slow shard once half full.
+    const { calls, bytes } = backlog.halfCapacity;
+    this.#window = { entries: Math.min(PUT_ALL_WINDOW.entries, calls), bytes: Math.min(PUT_ALL_WINDOW.bytes, bytes) };
+    this.#backlog = backlog;
     this.#submit = submit;
   }
 
@@ -54,6 +63,8 @@ class BulkLoad<E extends object> {
     });
     removeAbortListener();
     if (this.#failure === undefined) return this.#submittedCount;
+    // Leaving the loop in `#read` closes the source, but an idle stream keeps that loop waiting.
+    if ('destroy' in entries && typeof entries.destroy === 'function') entries.destroy();
     const { error, index } = this.#failure;
     throw this.#notAppliedCount === this.#submittedCount ? unchangedError(error) : partialLoadError(error, index);
   }
@@ -78,7 +89,7 @@ class BulkLoad<E extends object> {
     const index = this.#submittedCount;
     const onSettled = (): void => {
       this.#pendingCount--;
-      this.#pendingBytes -= bytes;
+      this.#pendingBytes -= COMMAND_HEADER_BYTES + bytes;
       this.#notify();
     };
     const bytes = this.#submit(entry, onSettled, (error) => {
@@ -88,8 +99,9 @@ class BulkLoad<E extends object> {
     });
     this.#submittedCount++;
     this.#pendingCount++;
-    this.#pendingBytes += bytes;
-    return this.#pendingCount < PUT_ALL_WINDOW.entries && this.#pendingBytes < PUT_ALL_WINDOW.bytes;
+    this.#pendingBytes += COMMAND_HEADER_BYTES + bytes;
+    if (this.#backlog.isHalfFull) return false; // Other calls and loads share the queue.
+    return this.#pendingCount < this.#window.entries && this.#pendingBytes < this.#window.bytes;
   }
 
   /** Resolves with false if the load has failed. */
@@ -107,7 +119,8 @@ class BulkLoad<E extends object> {
   }
 
   #notify(): void {
-    if (2 * this.#pendingCount > PUT_ALL_WINDOW.entries || 2 * this.#pendingBytes > PUT_ALL_WINDOW.bytes) return;
+    if (2 * this.#pendingCount > this.#window.entries || 2 * this.#pendingBytes > this.#window.bytes) return;
+    if (this.#pendingCount > 0 && this.#backlog.isHalfFull) return;
     this.#resumeReading?.();
     this.#resumeReading = undefined;
     if (this.#pendingCount === 0 && (this.#isExhausted || this.#failure !== undefined)) this.#onFinished?.();

@@ -71,6 +71,7 @@ import type { SingleRequests } from './single-request.js';
 import type { TransactionRunner } from './transaction/runner.js';
 import { type CodecLookup, TypedTransaction } from './transaction/typed-transaction.js';
 import type { Watcher } from './watch/watch.js';
+import type { WriteBacklog } from './writes/batch-queue.js';
 import {
   APPEND_DECODER,
   deleteRangeDecoderFor,
@@ -95,6 +96,7 @@ export interface KeyValueServices {
   readonly cachedReads: CachedReads | undefined;
   readonly locks: LockClient;
   readonly writes: WriteRouter;
+  readonly backlog: WriteBacklog;
   readonly transactions: TransactionRunner;
   readonly scanner: Scanner;
   readonly watcher: Watcher;
@@ -298,7 +300,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, commands, options);
         return Buffer.byteLength(key) + Buffer.byteLength(value);
       };
-      return await putAll(entries, submit, this.#getSignalOrThrowIfAborted(options));
+      return await putAll(entries, submit, this.#services.backlog, this.#getSignalOrThrowIfAborted(options));
     });
   }
 

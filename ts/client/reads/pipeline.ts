@@ -346,6 +346,7 @@ export class ReadPipeline extends Pipeline implements CallLocation {
       return;
     }
     this.#removeBatch(batch);
+    this.recordAnswer(this.turn.now());
     for (const call of batch.calls) this.#pending.reject(call, error);
     this.turn.scheduleEnd();
   }

@@ -72,6 +72,7 @@ export class ChangeLogClient {
   readonly #lifecycle: ClientLifecycle;
   readonly #keepAliveClock: Clock;
   readonly #random: Random;
+  readonly #waitsInQueue: boolean;
 
   constructor(
     writes: WriteRouter,
@@ -79,12 +80,14 @@ export class ChangeLogClient {
     lifecycle: ClientLifecycle,
     keepAliveClock: Clock,
     random: Random,
+    waitsInQueue: boolean,
   ) {
     this.#writes = writes;
     this.#singleRequests = singleRequests;
     this.#lifecycle = lifecycle;
     this.#keepAliveClock = keepAliveClock;
     this.#random = random;
+    this.#waitsInQueue = waitsInQueue;
   }
 
   /** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
@@ -97,6 +100,17 @@ export class ChangeLogClient {
         [command],
         signal,
       );
+    });
+  }
+
+  /** Like `submitCommand`, but the timeout restarts while the queue advances, if it does so for ordinary writes. */
+  queueCommand(command: Command, timeoutMs: number): Promise<CommandResult> {
+    return new Promise((resolve, reject) => {
+      this.#lifecycle.assertOpen();
+      const deadline = this.#keepAliveClock.now() + timeoutMs;
+      const call = new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, RAW_ENTRIES, /* keys */ []);
+      if (this.#waitsInQueue) call.queueTimeoutMs = timeoutMs;
+      this.#writes.submit(call, [command], /* signal */ undefined);
     });
   }
 

@@ -138,6 +138,11 @@ export class WriteBacklog {
     this.#bytesMax = bytesMax;
   }
 
+  /** The size at which the backlog is half full. */
+  get halfCapacity(): { calls: number; bytes: number } {
+    return { calls: this.#callsMax / 2, bytes: this.#bytesMax / 2 };
+  }
+
   get isHalfFull(): boolean {
     return 2 * this.#calls >= this.#callsMax || 2 * this.#bytes >= this.#bytesMax;
   }

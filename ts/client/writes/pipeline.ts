@@ -223,6 +223,7 @@ export class WritePipeline extends Pipeline {
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     this.#onAnswered(batch);
     this.turn.scheduleEnd();
+    if (batch.hasLeftSession || result.status !== BATCH_STATUS.sequenceGap) this.recordAnswer(this.turn.now());
     this.#sendWindow.onResponse(batch.frame.length, batch.sentAt, this.turn.now());
     if (batch.hasLeftSession) return;
     if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
@@ -277,6 +278,7 @@ export class WritePipeline extends Pipeline {
 
   /** Gives up writes because `shard` has split. None of them was or will be applied in this group. */
   #returnMisrouted(shard: Shard, takeWrites: () => readonly UnbatchedWrite[]): void {
+    this.recordAnswer(this.turn.now());
     this.#dependencies.addSplitBarrier(this);
     this.#pending.restartAfterLongReroute(() => {
       const writes = takeWrites();
@@ -393,6 +395,7 @@ export class WritePipeline extends Pipeline {
 
   /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
   #rejectBatch(batch: SessionBatch, error: EraftError): void {
+    this.recordAnswer(this.turn.now());
     for (const call of batch.contents.calls) this.#pending.reject(call, error);
     this.#requeueFrom(batch);
     this.turn.scheduleEnd();

@@ -85,11 +85,13 @@ export class WriteRouter {
   /** Accepts a write, and starts its steps in order. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
     // 1. Give the write its place in the call order, behind the writes that pipelines have returned.
-    this.#backlog.assertNotFull();
+    //    The queue's limits do not apply to an application's unlock, because nothing would retry it.
+    const isLimited = call.queueTimeoutMs === undefined || commands[0]?.kind !== COMMAND.unlock;
+    if (isLimited) this.#backlog.assertNotFull();
     if (this.#dependencies.isOutdated) this.#releaseWaiting();
     call.order = ++this.#lastOrder;
     // 2. Encode it into the open batch of a pipeline, or leave it in the dependency queue until `flush` can do so.
-    const isQueueHalfFull = this.#shardMap.onlyShard === undefined && this.#backlog.isHalfFull;
+    const isQueueHalfFull = isLimited && this.#shardMap.onlyShard === undefined && this.#backlog.isHalfFull;
     const shard = this.#fastPathShard(call, commands);
     if (shard !== undefined) this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
     else if (!this.#tryRoute(this.#locate(call, commands), isQueueHalfFull)) {
