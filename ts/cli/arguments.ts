@@ -29,7 +29,7 @@ export function moveCommandToFront(program: Command, argv: readonly string[]): s
   }
   if (names.length === 0) rejectForeignCommand(remaining);
   // main.ts prepares the process for these commands before any parsing, and looks only at the first argument.
-  if (options.length > 0 && (names[0] === 'serve' || names[0] === 'cluster'))
+  if (options.length > 0 && ['serve', 'cluster'].includes(names.join(' ')))
     throw new UsageError(`options precede '${names[0]}'`, 'only client commands allow that', 'put the command first');
   return [...names, ...options, ...remaining];
 }
