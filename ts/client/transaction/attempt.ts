@@ -176,15 +176,16 @@ export class Attempt {
     const { hasConflict, hasRanges, valueBytes } = this.#reads;
     if (hasConflict) return false;
     const conditions = this.#reads.conditions();
-    // A single point read is atomic by itself.
+    // A single `get` or `getMany` is atomic by itself, also across shards (reads/cross-shard-reads.ts).
     if (conditions.length === 0 || (!hasRanges && this.#pointReadCount === 1)) return true;
     try {
+      // Only a log entry can check ranges atomically. It has conditions, but no operations.
       if (hasRanges || valueBytes > REREAD_BYTES_MAX) return await this.#backend.commit(conditions, this.#options);
       const keys = conditions.map(({ key }) => key as RetainedBytes);
       const entries = await new Promise<StoredEntries>((resolve, reject) =>
         this.#backend.read(keys, this.#options, resolve, reject),
       );
-      return conditions.every(({ number }, i) => number === (entries[i]?.revision ?? 0));
+      return conditions.every(({ number: revision }, i) => revision === (entries[i]?.revision ?? 0));
     } catch (cause) {
       if (!EraftError.is(cause)) throw cause;
       if (cause.code === 'ERAFT_FRAME_TOO_LARGE') return false; // The values have grown.

@@ -2,7 +2,7 @@
 //
 // SAFETY: the conditions detect every change to the keys and values that were read, including phantoms.
 // Claim:   if all conditions hold at one instant, each read would have returned the same keys and values then.
-// Why:     a key's revision never repeats, so an equal revision means an equal value. A scan records the revision of
+// Why:     an equal revision means an equal value, and revision 0 means an absent key. A scan records the revision of
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
 // Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.

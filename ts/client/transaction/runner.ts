@@ -48,6 +48,7 @@ export class TransactionRunner {
     const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
     const deadline = this.#clock.now() + timeoutMs;
     let conflictCount = 0;
+    /** Why the latest attempt failed, unless it had a conflict. */
     let lastError: EraftError | undefined;
     let backoff: Backoff | undefined;
     const assertInTime = (): void => {

@@ -3,6 +3,8 @@
 // Ranges are divided into *gaps*, which contain no named key, and cross neither a shard boundary nor the bound of any
 // range. Keys and gaps are therefore disjoint, and the rest of the protocol handles a gap as it does a key, under the
 // name of its first key. native/core/src/store/txn/range_condition.rs has the safety argument.
+//
+// Keys are Latin-1 strings, which sort in byte order. An empty `end` means unbounded.
 import { fromLatin1, nextKey, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
@@ -45,7 +47,7 @@ export function planRangeLocks(
   return { keys, gaps };
 }
 
-/** Returns disjoint ranges in key order. Each has the highest count of the ranges that it replaces. */
+/** Returns disjoint ranges in key order. Each has the highest count of its ranges, so no scan stops too early. */
 function mergeOverlapping(ranges: readonly CountedRange[]): CountedRange[] {
   const merged: { first: string; end: string; count: number }[] = [];
   for (const range of [...ranges].sort((a, b) => Number(a.first > b.first) - Number(a.first < b.first))) {

@@ -188,8 +188,8 @@ impl CostBudget {
         self.call_cost += bytes;
     }
 
-    /// Existence checks only inform the client, so they must not make their command fail. They have
-    /// a separate budget per command, and are skipped once that is used up.
+    /// Existence checks must not make their command fail, so they have a separate budget. Once it
+    /// is used up, a delete skips its check, and a prepare leaves the other keys to its next step.
     pub fn allows_existence_check(&self) -> bool {
         self.existence_cost <= COST_BYTES_MAX
     }

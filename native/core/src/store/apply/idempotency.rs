@@ -10,15 +10,15 @@
 //! row key                   number            bytes (integers are u64 LE)
 //! "ie" id                   the revision      | request hash | results, as a session stores them |
 //! "iq" position u64 BE      the expiry time   | id | size of the entry |
-//! "iu" user hash            the user's bytes
-//! "idempotency"             all bytes         | first position | next position |
+//! "iu" user hash            the user's size
+//! "idempotency"             the table's size  | first position | next position |
 //! ```
 //!
 //! The "iq" rows are a queue of the entries, oldest first. Each transaction deletes some expired
 //! entries from its front, so the table needs no timers and no range scans.
 //!
 //! SAFETY: a transaction is executed at most once per id, for the retention time.
-//! Claim:   after a transaction has taken effect, each one with its id finds its entry.
+//! Claim:   each repeat of a transaction that took effect finds its entry, until that expires.
 //! Why:     the lookup, the execution and the insertion are one step of the group's log. An entry
 //!          is deleted only after its expiry time; a full table refuses new ids instead.
 //! Assumes: TTL time does not outrun real time (`expiry/clock.rs`). Every replica does the same
