@@ -79,7 +79,13 @@ scenario('a typed handle refuses every write that it could not read back', async
   ];
   for (const write of writes) await assert.rejects(write, TypeError);
   assert.deepEqual(await keysOf(client.scan()), []);
-  for (const wrongKeys of ['json', 'constructor', undefined, { ...codecs.tuple(), '~standard': {} }])
+  for (const wrongKeys of [
+    'json',
+    codecs.json(Number),
+    'constructor',
+    undefined,
+    { ...codecs.tuple(), '~standard': {} },
+  ])
     assert.throws(() => client.as(wrongKeys as never, 'utf8'), TypeError);
 });
 

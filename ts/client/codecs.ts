@@ -19,7 +19,8 @@ export const UTF8_CODEC: Codec<string> = {
 
 // JSON.
 
-export const JSON_CODEC: Codec<unknown> = {
+export const JSON_CODEC: Codec<unknown> & { readonly isJson: true } = {
+  isJson: true,
   encode: (value) => stringify(value, /* allowsToJson */ false),
   decode: (bytes) => JSON.parse(STRICT_UTF8.decode(bytes)),
 };
@@ -144,6 +145,7 @@ export const codecs = {
       throw new TypeError('schema must be a function or a Standard Schema, such as one of Zod or Valibot');
     const normalize = (text: string) => stringify(applySchema(schema, JSON.parse(text)), /* allowsToJson */ true);
     return {
+      ...JSON_CODEC,
       encode(value) {
         const text = stringify(value, /* allowsToJson */ true);
         const normalized = normalize(text);

@@ -29,7 +29,7 @@ export class EntryCodec<K, V> {
   readonly #hasUnstructuredValues: boolean;
 
   constructor(keys: Codec<K>, values: Codec<V>, namespace: Bytes = '') {
-    if (keys === JSON_CODEC)
+    if ('isJson' in keys)
       throw new TypeError("JSON cannot encode keys, because it does not preserve their order; use 'tuple' or 'utf8'");
     this.#keys = keys;
     this.#values = values;
@@ -120,8 +120,9 @@ export class EntryCodec<K, V> {
   /** Decodes the key and value of `stored`, and keeps its other fields. @throws ERAFT_DECODE_FAILED */
   decodeEntry(stored: Entry<RetainedBytes, OwnedBytes>, isValueOmitted = false): Entry<K, V> {
     const key = this.decodeKey(stored.key);
-    const hasValue = !isValueOmitted || this.#hasUnstructuredValues;
-    const value = hasValue ? this.decodeValue(stored.value, stored.key) : (undefined as V);
+    // An omitted value arrives as zero bytes, which only text and bytes can decode.
+    const canDecode = !isValueOmitted || this.#hasUnstructuredValues;
+    const value = canDecode ? this.decodeValue(stored.value, stored.key) : (undefined as V);
     return createEntry(key, value, stored.revision, stored.ttlMs);
   }
 

@@ -378,10 +378,15 @@ class LockRequest {
   async #end(reason: unknown): Promise<void> {
     if (!this.#ended.signal.aborted) {
       this.#removeTimersAndListeners();
-      this.#unlockResult = this.#changeLog
-        .queueCommand(createCommand(COMMAND.unlock, this.#name, this.#id), Math.min(this.#timeoutMs, this.#ttlMs))
-        .catch(() => undefined);
-      // The abort listeners run before the unlock command is sent, because `queueCommand` only queues it until the end
+      const unlock = createCommand(COMMAND.unlock, this.#name, this.#id);
+      const timeoutMs = Math.min(this.#timeoutMs, this.#ttlMs);
+      // Only a holder's unlock is exempt from the queue's limits, so that failed acquisitions cannot fill the queue.
+      const wasHeld = this.#validUntil > 0;
+      const result = wasHeld
+        ? this.#changeLog.queueCommand(unlock, timeoutMs)
+        : this.#changeLog.submitCommand(unlock, this.#clock.now() + timeoutMs);
+      this.#unlockResult = result.catch(() => undefined);
+      // The abort listeners run before the unlock command is sent, because the command stays queued until the end
       // of this event-loop iteration.
       this.#ended.abort(reason);
     }

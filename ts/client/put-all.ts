@@ -64,7 +64,7 @@ class BulkLoad<E extends object> {
     removeAbortListener();
     if (this.#failure === undefined) return this.#submittedCount;
     // Leaving the loop in `#read` closes the source, but an idle stream keeps that loop waiting.
-    if ('destroy' in entries && typeof entries.destroy === 'function') entries.destroy();
+    if ('pipe' in entries && 'destroy' in entries && typeof entries.destroy === 'function') entries.destroy();
     const { error, index } = this.#failure;
     throw this.#notAppliedCount === this.#submittedCount ? unchangedError(error) : partialLoadError(error, index);
   }

@@ -2,13 +2,11 @@
 // second form works for every key, because many clients remove the path segments `.` and `..`, even if they are
 // encoded.
 import { toLatin1 } from '../../base/bytes.js';
-import { EraftError } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
 import type { KeyCondition, KeyValue, Operation } from '../../client/key-value.js';
 import { type Exchange, parseReadOptions, READ_PARAMETERS, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseEtagRevision, percentDecode, Query, requireIntegerInRange } from './parse.js';
 import { HttpProblem, type HttpResponse, jsonResponse } from './problem.js';
-import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
+import { chargeAppends, conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';
 export const KEY_QUERY_PATH = '/v1/kv';
@@ -130,15 +128,8 @@ async function write(
   // If the request has an Idempotency-Key header, this writer applies a retried write only once.
   const writer = selectWriter(exchange);
   const pending = writer(httpWrite, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
-  const writeResult = await pending.catch((error: unknown) => {
-    const mayHaveWorked = EraftError.is(error) && (error.outcome === 'unknown' || error.code === 'ERAFT_OUT_OF_RANGE');
-    if (mayHaveWorked && httpWrite.operations.some((operation) => 'append' in operation))
-      exchange.caller.chargeWorkToQuota(LIMITS.valueBytesMax);
-    throw error;
-  });
+  const writeResult = await chargeAppends(exchange, httpWrite, pending);
   if (!writeResult.ok) throw conditionFailed(412, writeResult.failed);
-  // An append copies the whole value.
-  if (writeResult.length !== undefined) exchange.caller.chargeWorkToQuota(writeResult.length);
   const { ok: _, ...result } = writeResult;
   return jsonResponse(200, result, { ETag: `"${result.revision}"` });
 }

@@ -8,7 +8,7 @@ import { KEY_WORK } from '../../kv/auth/quota.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, parseJson, parseObject, Query, requireJsonBytes } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
+import { chargeAppends, conditionFailed, type HttpWrite, type WriterSelector } from './writes.js';
 
 export async function transact(exchange: Exchange, selectWriter: WriterSelector): Promise<HttpResponse> {
   const query = new Query(exchange.request.query, ['timeout']);
@@ -28,7 +28,8 @@ export async function transact(exchange: Exchange, selectWriter: WriterSelector)
     if ('count' in condition)
       exchange.caller.chargeWorkToQuota(KEY_WORK * Math.min(condition.count + 1, LIMITS.deleteRangeKeysMax));
   }
-  const result = await writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
+  const pending = writer(write, { timeoutMs: requestTimeoutMs(query), signal: exchange.signal });
+  const result = await chargeAppends(exchange, write, pending);
   if (!result.ok) throw conditionFailed(409, result.failed);
   return jsonResponse(200, { ok: true, revision: result.revision, results: result.results });
 }

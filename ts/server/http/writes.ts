@@ -1,9 +1,14 @@
 // The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
 // idempotent-writer.ts handles requests that have one.
 import { toJsonBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS, MiB } from '../../base/limits.js';
 import type { CallOptions, Condition, KeyValue, Operation, OperationResult } from '../../client/key-value.js';
 import type { Exchange } from './exchange.js';
 import { HttpProblem } from './problem.js';
+
+/** The cost budget of one command; see native/core/src/store/apply/cost.rs. */
+const COPIED_BYTES_MAX = 64 * MiB;
 
 /** A single operation or a transaction. */
 export interface HttpWrite {
@@ -98,4 +103,22 @@ export function conditionFailed(status: 409 | 412, failed: readonly FailedCondit
   const headers = status === 412 && currentRevision !== undefined ? { ETag: `"${currentRevision}"` } : {};
   const message = 'a condition failed, and nothing was written; see `failed` for the current entries';
   return new HttpProblem(status, 'CONDITION_FAILED', 'not-applied', message, { failed: current }, headers);
+}
+
+/** Awaits a write, and charges the caller's quota for its appends, each of which copies the whole value. */
+export async function chargeAppends(
+  { caller }: Exchange,
+  write: HttpWrite,
+  pending: Promise<HttpWriteResult>,
+): Promise<HttpWriteResult> {
+  const appendCount = write.operations.filter((operation) => 'append' in operation).length;
+  if (appendCount === 0) return await pending;
+  const result = await pending.catch((error: unknown) => {
+    const mayHaveWorked = EraftError.is(error) && (error.outcome === 'unknown' || error.code === 'ERAFT_OUT_OF_RANGE');
+    if (mayHaveWorked) caller.chargeWorkToQuota(Math.min(appendCount * LIMITS.valueBytesMax, COPIED_BYTES_MAX));
+    throw error;
+  });
+  const copied = result.ok ? (result.results ?? [result]).reduce((sum: number, { length = 0 }) => sum + length, 0) : 0;
+  caller.chargeWorkToQuota(Math.min(copied, COPIED_BYTES_MAX));
+  return result;
 }
