@@ -208,7 +208,7 @@ class LockRequest {
     try {
       return this.#createLock(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
     } catch (error) {
-      void this.#end(error);
+      void this.#end(error, /* hasAcquireFailed */ true);
       // This is `error`, unless an abort or a close has ended the request earlier.
       throw this.#ended.signal.reason;
     }
@@ -375,16 +375,15 @@ class LockRequest {
    * Releases the lock or leaves its queue. If the unlock command is lost, the lock or queue entry expires after its
    * TTL.
    */
-  async #end(reason: unknown): Promise<void> {
+  async #end(reason: unknown, hasAcquireFailed = false): Promise<void> {
     if (!this.#ended.signal.aborted) {
       this.#removeTimersAndListeners();
       const unlock = createCommand(COMMAND.unlock, this.#name, this.#id);
       const timeoutMs = Math.min(this.#timeoutMs, this.#ttlMs);
-      // Only a holder's unlock is exempt from the queue's limits, so that failed acquisitions cannot fill the queue.
-      const wasHeld = this.#validUntil > 0;
-      const result = wasHeld
-        ? this.#changeLog.queueCommand(unlock, timeoutMs)
-        : this.#changeLog.submitCommand(unlock, this.#clock.now() + timeoutMs);
+      // A failed acquisition gets no exemption from the queue's limits, or retries on a stalled shard would fill it.
+      const result = hasAcquireFailed
+        ? this.#changeLog.submitCommand(unlock, this.#clock.now() + timeoutMs)
+        : this.#changeLog.queueCommand(unlock, timeoutMs);
       this.#unlockResult = result.catch(() => undefined);
       // The abort listeners run before the unlock command is sent, because the command stays queued until the end
       // of this event-loop iteration.
