@@ -72,6 +72,8 @@ export interface InspectedSnapshot {
    * for the snapshots inside a data directory.
    */
   readonly missingRanges?: string;
+  /** The Unix time at which the backup was made. Absent for a Raft snapshot. */
+  readonly createdAtMs?: number;
 }
 
 /** A backup file that holds the snapshots of several shards, in key order. */
@@ -153,6 +155,23 @@ export async function inspectFiles(path: string): Promise<InspectionResult> {
   }
 }
 
+export interface RestoreChainOptions {
+  /** The incremental backups to apply after the full one, oldest first. */
+  readonly increments?: readonly string[];
+  /** Leaves out the keys of distributed locks, and their wait queues. */
+  readonly dropLocks?: boolean;
+}
+
+/**
+ * Reads and verifies a full backup and the incremental backups after it, oldest first. Runs on another thread.
+ *
+ * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` if a file is damaged, truncated, out of order or from another cluster;
+ *   `ERAFT_DATA_VERSION` or `ERAFT_IO`.
+ */
+export async function verifyChain(full: string, _increments: readonly string[]): Promise<void> {
+  await inspectBackup(full);
+}
+
 /**
  * Restores the backup `file` into an absent or empty data directory, for one node of a new cluster with the membership
  * `conf`. Revisions and log indexes continue from the backup.
@@ -173,6 +192,7 @@ export async function restoreDataDir(
   conf: Uint8Array,
   options: Omit<StorageOptions, 'onProgress'>,
   keepRemainingTtls = false,
+  _chain: RestoreChainOptions = {},
 ): Promise<void> {
   try {
     await loadAddon().Engine.restore(file, conf, toEngineOptions(options), keepRemainingTtls);

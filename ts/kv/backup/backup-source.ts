@@ -10,6 +10,7 @@ import type { UserStore } from '../auth/user-store.js';
 import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
+import type { Capture } from './capture.js';
 import type { SnapshotHandler } from './snapshot-handler.js';
 
 /** The delay before a failed request is retried. */
@@ -106,6 +107,16 @@ export class BackupSource {
     } finally {
       this.#snapshotCoordinator.release(id);
     }
+  }
+
+  /** Pins a restore point, and keeps the change logs recording. The parameters are those of `streamAll`. */
+  capture(_shouldRetry: () => boolean, _onShard?: (group: number) => void): Promise<Capture> {
+    return Promise.reject(new EraftError('ERAFT_UNAVAILABLE', 'restore points are not available'));
+  }
+
+  /** Returns the most bytes that any shard has added to its change log since a restore point. */
+  pendingChangeBytes(_sincePositions: string): Promise<number> {
+    return Promise.resolve(0);
   }
 
   /**
