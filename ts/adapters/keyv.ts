@@ -6,6 +6,7 @@
  */
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
+import { prefixOrAllKeys } from '../client/range.js';
 import { putWithTtl, readEach, writeEach } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
@@ -113,7 +114,7 @@ export class KeyvEraft extends EventEmitter {
   /** Deletes all keys in the adapter's namespace. Not atomic. */
   async clear(): Promise<void> {
     const prefix = this.#namespacePrefix();
-    await (await this.#lazyStore.open()).deleteRange({ gte: '', prefix });
+    await (await this.#lazyStore.open()).deleteRange(prefixOrAllKeys(prefix));
   }
 
   /**

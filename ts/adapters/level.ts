@@ -9,7 +9,7 @@ import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
-import { contains, overlaps, type Range } from '../client/range.js';
+import { contains, overlaps, prefixOrAllKeys, type Range } from '../client/range.js';
 import { readEach } from './bulk.js';
 import {
   accessedRange,
@@ -170,7 +170,8 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   /** @internal */
   protected async _clear(range: LevelRange): Promise<void> {
     const limit = range.limit >= 0 && Number.isFinite(range.limit) ? { limit: range.limit } : {};
-    const options = { gte: '', ...toScanOptions(this.#prefix, range), ...limit };
+    const { prefix = '', ...bounds } = toScanOptions(this.#prefix, range);
+    const options = { ...prefixOrAllKeys(prefix), ...bounds, ...limit };
     const touches = (other: Range): boolean => overlaps(other, accessedRange(options));
     await this.#inFlight.track(this.#write(touches, () => this.#kv.deleteRange(options)));
   }

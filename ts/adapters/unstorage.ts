@@ -6,6 +6,7 @@
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
 import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';
+import { prefixOrAllKeys } from '../client/range.js';
 import { putWithTtl } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
@@ -74,7 +75,7 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
       return keys;
     },
     clear: async (base = '') => {
-      await (await lazyStore.open()).deleteRange({ gte: '', prefix: prefix + base });
+      await (await lazyStore.open()).deleteRange(prefixOrAllKeys(prefix + base));
     },
     async watch(callback) {
       const controller = new AbortController();

@@ -42,10 +42,18 @@ export function validateDeleteRange(options: KeyRange<unknown>, extraArgument: u
   const givenBounds = BOUNDS.filter((name) => name in options);
   const undefinedBound = givenBounds.find((name) => options[name] === undefined);
   if (undefinedBound !== undefined) throw new TypeError(`deleteRange option ${undefinedBound} is undefined`);
-  if (givenBounds.length === 0 || (givenBounds.length === 1 && (options.prefix as ArrayLike<unknown>)?.length === 0))
-    throw new TypeError(
-      'deleteRange needs a range, as in { prefix: "a" }; to delete all keys, use { gte: "" }, or { gte: [] } for tuples',
-    );
+  const advice = 'to delete all keys, use { gte: "" }, or { gte: [] } for tuples';
+  if (givenBounds.length === 0) throw new TypeError(`deleteRange needs a range, as in { prefix: "a" }; ${advice}`);
+  // An empty bound usually comes from an unset variable. Other bounds do not make an empty prefix safe: they were
+  // probably meant to narrow the prefix, and may be open at one end.
+  const checkedBound = givenBounds.length === 1 && 'gt' in options ? 'gt' : 'prefix';
+  if ((options[checkedBound] as ArrayLike<unknown> | undefined)?.length === 0)
+    throw new TypeError(`deleteRange option ${checkedBound} is empty; ${advice}`);
+}
+
+/** Returns the deleteRange bounds for a prefix that may be empty on purpose, and then selects all keys. */
+export function prefixOrAllKeys<P extends Bytes>(prefix: P): { prefix: P } | { gte: P } {
+  return prefix.length === 0 ? { gte: prefix } : { prefix };
 }
 
 /**
