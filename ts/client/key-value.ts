@@ -166,6 +166,8 @@ export interface ScanOptions<K = Bytes> extends KeyRange<K>, ReadOptions {
   pageBytes?: number;
   /** Skips loading the values, which are returned empty for text and bytes, and as undefined for other codecs. */
   keysOnly?: boolean;
+  /** Omits the keys of held locks (see {@link KeyValue.lock}). Set it when you copy data, so that no lock is copied. */
+  skipLocks?: boolean;
   /**
    * Reads all pages from one point-in-time snapshot. By default, each page shows the data at the time when it is
    * fetched. The scan fails with `ERAFT_SNAPSHOT_LOST` if the snapshot expires or its node becomes unreachable.
@@ -647,9 +649,9 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * timeouts. If the call fails after some keys were deleted, its outcome is `unknown` and the error's `deletedCount`
    * is their number; call it again to delete the rest.
    *
-   * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys. With
-   *   `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each step; `signal` can limit the
-   *   whole call.
+   * @param options - The range, as in `scan`. At least one bound is required; `{ gte: '' }` selects all keys, and an
+   *   empty `prefix` is refused. With `reverse`, keys are deleted from the end of the range. `timeoutMs` applies to each
+   *   step; `signal` can limit the whole call.
    * @returns The number of deleted keys, and the revision of the last step.
    * @example
    * const { count } = await kv.deleteRange({ prefix: 'tmp/' });

@@ -22,6 +22,8 @@ export interface ScanRequest {
   readonly end: Uint8Array;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
+  /** Omits the keys of held locks. */
+  readonly skipLocks?: boolean;
   /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;
   readonly pageBytes: number;
@@ -43,6 +45,7 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   Wire.addEnd(builder, end);
   Wire.addReverse(builder, request.reverse);
   Wire.addKeysOnly(builder, request.keysOnly);
+  Wire.addSkipLocks(builder, request.skipLocks === true);
   Wire.addLimit(builder, request.limit);
   Wire.addPageBytes(builder, request.pageBytes);
   Wire.addSnapshot(builder, BigInt(request.snapshot));
@@ -71,6 +74,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     limit,
     pageBytes: table.u32(7),
     snapshot: table.u64(8),
+    ...(table.bool(10) && { skipLocks: true }),
   };
 }
 

@@ -45,6 +45,7 @@ interface ScanPlan {
   readonly minRevision: number;
   readonly reverse: boolean;
   readonly keysOnly: boolean;
+  readonly skipLocks: boolean;
   readonly snapshot: boolean;
   /** Infinity if there is no limit. */
   readonly limit: number;
@@ -68,6 +69,7 @@ const OPTION_NAMES = [
   'cursor',
   'pageBytes',
   'keysOnly',
+  'skipLocks',
   'snapshot',
   ...READ_OPTION_NAMES,
 ];
@@ -91,6 +93,7 @@ function parseScanOptions(
     minRevision: mode.minRevision,
     reverse,
     keysOnly: validateFlag(options?.keysOnly, 'keysOnly'),
+    skipLocks: validateFlag(options?.skipLocks, 'skipLocks'),
     snapshot: validateFlag(options?.snapshot, 'snapshot'),
     limit: options?.limit ?? Number.POSITIVE_INFINITY,
     pageBytes,
@@ -365,7 +368,7 @@ export class Scanner {
 
   async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
-    const { linearizable, reverse, keysOnly, pageBytes = PAGE_BYTES_DEFAULT } = plan;
+    const { linearizable, reverse, keysOnly, skipLocks, pageBytes = PAGE_BYTES_DEFAULT } = plan;
     // `SNAPSHOT.open` asks the node to open a new read snapshot.
     const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
     const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
@@ -380,6 +383,7 @@ export class Scanner {
         end,
         reverse,
         keysOnly,
+        skipLocks,
         limit,
         pageBytes,
         snapshot: snapshotId,

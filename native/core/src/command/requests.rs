@@ -67,6 +67,7 @@ pub struct ParsedScan<'a> {
     pub end: &'a [u8],
     pub reverse: bool,
     pub keys_only: bool,
+    pub skip_locks: bool,
     pub limit: usize,
     pub page_bytes: usize,
     /// Zero reads the current state, and 1 opens a RocksDB snapshot that later pages can use. Any
@@ -186,6 +187,7 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         first: table.first().map_or(&[][..], |vector| vector.bytes()),
         end: table.end().map_or(&[][..], |vector| vector.bytes()),
         reverse: table.reverse(),
+        skip_locks: table.skip_locks(),
         keys_only: table.keys_only(),
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,

@@ -1826,6 +1826,8 @@ pub enum ScanRequestOffset {}
 /// long.
 ///
 /// system: as in CommandBatch.
+///
+/// skip_locks: omits the keys of held locks.
 pub struct ScanRequest<'a> {
   pub _tab: ::flatbuffers::Table<'a>,
 }
@@ -1849,6 +1851,7 @@ impl<'a> ScanRequest<'a> {
   pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 18;
   pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 20;
   pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 22;
+  pub const VT_SKIP_LOCKS: ::flatbuffers::VOffsetT = 24;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -1866,6 +1869,7 @@ impl<'a> ScanRequest<'a> {
     builder.add_limit(args.limit);
     if let Some(x) = args.end { builder.add_end(x); }
     if let Some(x) = args.first { builder.add_first(x); }
+    builder.add_skip_locks(args.skip_locks);
     builder.add_system(args.system);
     builder.add_keys_only(args.keys_only);
     builder.add_reverse(args.reverse);
@@ -1944,6 +1948,13 @@ impl<'a> ScanRequest<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<bool>(ScanRequest::VT_SYSTEM, Some(false)).unwrap()}
   }
+  #[inline]
+  pub fn skip_locks(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_SKIP_LOCKS, Some(false)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ScanRequest<'_> {
@@ -1962,6 +1973,7 @@ impl ::flatbuffers::Verifiable for ScanRequest<'_> {
      .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
      .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
      .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
+     .visit_field::<bool>("skip_locks", Self::VT_SKIP_LOCKS, false)?
      .finish();
     Ok(())
   }
@@ -1977,6 +1989,7 @@ pub struct ScanRequestArgs<'a> {
     pub page_bytes: u32,
     pub snapshot: u64,
     pub system: bool,
+    pub skip_locks: bool,
 }
 impl<'a> Default for ScanRequestArgs<'a> {
   #[inline]
@@ -1992,6 +2005,7 @@ impl<'a> Default for ScanRequestArgs<'a> {
       page_bytes: 0,
       snapshot: 0,
       system: false,
+      skip_locks: false,
     }
   }
 }
@@ -2042,6 +2056,10 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A>
     self.fbb_.push_slot::<bool>(ScanRequest::VT_SYSTEM, system, false);
   }
   #[inline]
+  pub fn add_skip_locks(&mut self, skip_locks: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_SKIP_LOCKS, skip_locks, false);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanRequestBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ScanRequestBuilder {
@@ -2069,6 +2087,7 @@ impl ::core::fmt::Debug for ScanRequest<'_> {
       ds.field("page_bytes", &self.page_bytes());
       ds.field("snapshot", &self.snapshot());
       ds.field("system", &self.system());
+      ds.field("skip_locks", &self.skip_locks());
       ds.finish()
   }
 }

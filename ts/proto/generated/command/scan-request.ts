@@ -18,6 +18,8 @@ import * as flatbuffers from 'flatbuffers';
  * long.
  *
  * system: as in CommandBatch.
+ *
+ * skip_locks: omits the keys of held locks.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -107,8 +109,13 @@ system():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+skipLocks():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 24);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
 static startScanRequest(builder:flatbuffers.Builder) {
-  builder.startObject(10);
+  builder.startObject(11);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -175,12 +182,16 @@ static addSystem(builder:flatbuffers.Builder, system:boolean) {
   builder.addFieldInt8(9, +system, +false);
 }
 
+static addSkipLocks(builder:flatbuffers.Builder, skipLocks:boolean) {
+  builder.addFieldInt8(10, +skipLocks, +false);
+}
+
 static endScanRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshot:bigint, system:boolean):flatbuffers.Offset {
+static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshot:bigint, system:boolean, skipLocks:boolean):flatbuffers.Offset {
   ScanRequest.startScanRequest(builder);
   ScanRequest.addConsistency(builder, consistency);
   ScanRequest.addMinRevision(builder, minRevision);
@@ -192,6 +203,7 @@ static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRev
   ScanRequest.addPageBytes(builder, pageBytes);
   ScanRequest.addSnapshot(builder, snapshot);
   ScanRequest.addSystem(builder, system);
+  ScanRequest.addSkipLocks(builder, skipLocks);
   return ScanRequest.endScanRequest(builder);
 }
 }

@@ -19,6 +19,7 @@ use crate::store::db::keys::{
 };
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
+use crate::store::expiry::clock::is_lock_expiry;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::watch::pages::read_change_page;
 
@@ -225,7 +226,9 @@ fn read_page(
     let mut entries = snapshot.rows(range, ReadOptions::default(), scan_request.reverse);
     while let Some((key, row)) = entries.item() {
         // Skip the keys that have expired by the time of the last applied log entry.
-        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().clock())? {
+        let stored = StoredValue::parse_if_live(row, snapshot.applied().clock())?
+            .filter(|stored| !(scan_request.skip_locks && is_lock_expiry(stored.expires_at)));
+        if let Some(stored) = stored {
             let key = &key[PREFIX_BYTES..];
             let value = if scan_request.keys_only {
                 &[]
