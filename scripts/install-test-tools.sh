@@ -63,6 +63,17 @@ if ! has go && has micromamba; then
   ln -sf ../go/bin/go "$programs"
 fi
 
+# The backup tests use `rclone serve s3`, which the rclone of Debian 12 lacks.
+if ! rclone serve s3 --help 2>/dev/null | grep -e --auth-key >/dev/null; then
+  echo "Installing rclone into $programs"
+  if has micromamba; then
+    micromamba create -qy -p "$programs/../rclone" -c conda-forge 'rclone>=1.68'
+    ln -sf ../rclone/bin/rclone "$programs"
+  else
+    GOBIN="$programs" go install github.com/rclone/rclone@latest
+  fi
+fi
+
 if ! has actionlint; then
   echo "Installing actionlint into $programs"
   if has micromamba; then

@@ -1,0 +1,153 @@
+import { randomUUID } from 'node:crypto';
+import { createReadStream } from 'node:fs';
+import { type FileHandle, mkdir, open, opendir, rename, rm, stat, statfs } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { EraftError } from '../base/errors.js';
+import { formatBytes } from '../base/format.js';
+import { unixMs } from '../base/timers.js';
+import { type BackupTarget, missingObjectError, NAME_PREFIX, type StoredObject, throwIfAborted } from './target.js';
+
+const PARTIAL_PREFIX = '.eraft-partial.';
+/** A partial file that has not been written for this long is abandoned. */
+const ABANDONED_AFTER_MS = 15 * 60_000;
+/** Small flushes keep the WAL's fsync from waiting behind a whole backup, if both share a disk. */
+const SYNC_INTERVAL_BYTES = 8 * 2 ** 20;
+
+/** The space that backups leave free: a tenth of the file system, at least 256 MiB and at most 2 GiB. */
+function defaultReserveBytes(totalBytes: number): number {
+  return Math.min(Math.max(totalBytes / 10, 2 ** 28), 2 ** 31);
+}
+
+/** Stores each object as a file that only its owner can read. The first `put` creates the directory. */
+export class DirectoryTarget implements BackupTarget {
+  readonly location: string;
+  readonly #reserveBytes: (totalBytes: number) => number;
+
+  constructor(absolutePath: string, reserveBytes = defaultReserveBytes) {
+    this.location = absolutePath;
+    this.#reserveBytes = reserveBytes;
+  }
+
+  async put(
+    name: string,
+    bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    const partialPath = join(this.location, PARTIAL_PREFIX + randomUUID());
+    try {
+      await this.#createDirectory();
+      const file = await open(partialPath, 'wx', 0o600);
+      await this.#write(file, bytes, signal).finally(() => file.close());
+      throwIfAborted(signal);
+      await rename(partialPath, join(this.location, name));
+      await syncDirectory(this.location);
+    } catch (error) {
+      await rm(partialPath, { force: true }).catch(() => {}); // discardAbandonedUploads tries again
+      throw toFileError(`write to ${this.location}`, error);
+    }
+  }
+
+  async *get(name: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+    try {
+      for await (const chunk of createReadStream(join(this.location, name))) {
+        throwIfAborted(signal);
+        yield chunk;
+      }
+    } catch (error) {
+      throw codeOf(error) === 'ENOENT' ? missingObjectError(this.location, name) : toFileError(`read ${name}`, error);
+    }
+  }
+
+  async *list(signal?: AbortSignal): AsyncGenerator<StoredObject> {
+    for await (const { name, bytes } of this.#files(NAME_PREFIX, signal)) yield { name, bytes };
+  }
+
+  async delete(name: string, signal?: AbortSignal): Promise<void> {
+    throwIfAborted(signal);
+    try {
+      await rm(join(this.location, name), { force: true });
+    } catch (error) {
+      throw toFileError(`delete from ${this.location}`, error);
+    }
+  }
+
+  async discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
+    for await (const { name, modifiedMs } of this.#files(PARTIAL_PREFIX, signal)) {
+      if (unixMs() - modifiedMs > ABANDONED_AFTER_MS) await this.delete(name, signal);
+    }
+  }
+
+  async *#files(prefix: string, signal?: AbortSignal): AsyncGenerator<StoredObject & { modifiedMs: number }> {
+    try {
+      for await (const { name } of (await opendir(this.location).catch(ignoreMissing)) ?? []) {
+        throwIfAborted(signal);
+        if (!name.startsWith(prefix)) continue;
+        const stats = await stat(join(this.location, name)).catch(ignoreMissing);
+        if (stats?.isFile()) yield { name, bytes: stats.size, modifiedMs: stats.mtimeMs };
+      }
+    } catch (error) {
+      throw toFileError(`list ${this.location}`, error);
+    }
+  }
+
+  async #createDirectory(): Promise<void> {
+    const firstCreated = await mkdir(this.location, { recursive: true, mode: 0o700 });
+    if (firstCreated === undefined) return;
+    for (let path = this.location; path.length >= firstCreated.length; path = dirname(path))
+      await syncDirectory(dirname(path));
+  }
+
+  async #write(
+    file: FileHandle,
+    bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    await this.#requireSpace(SYNC_INTERVAL_BYTES);
+    let unsyncedBytes = 0;
+    for await (const chunk of bytes) {
+      throwIfAborted(signal);
+      if (unsyncedBytes + chunk.length > SYNC_INTERVAL_BYTES) {
+        await file.datasync();
+        await this.#requireSpace(Math.max(chunk.length, SYNC_INTERVAL_BYTES));
+        unsyncedBytes = 0;
+      }
+      await file.appendFile(chunk);
+      unsyncedBytes += chunk.length;
+    }
+    await file.sync();
+  }
+
+  async #requireSpace(bytes: number): Promise<void> {
+    const { bavail, blocks, bsize } = await statfs(this.location);
+    const reserveBytes = this.#reserveBytes(blocks * bsize);
+    // Some network file systems report no size.
+    if (blocks === 0 || bavail * bsize - bytes >= reserveBytes) return;
+    throw new EraftError(
+      'ERAFT_DISK_FULL',
+      `cannot write to ${this.location}: ${formatBytes(bavail * bsize)} are free, and backups leave ${formatBytes(reserveBytes)} for other files. Add space or shorten the retention.`,
+    );
+  }
+}
+
+async function syncDirectory(path: string): Promise<void> {
+  const directory = await open(path, 'r');
+  await directory.sync().finally(() => directory.close());
+}
+
+function codeOf(error: unknown): string | undefined {
+  return (error as NodeJS.ErrnoException | undefined)?.code;
+}
+
+function ignoreMissing(error: unknown): undefined {
+  if (codeOf(error) !== 'ENOENT') throw error;
+  return undefined;
+}
+
+/** Converts the failure of a system call to an `EraftError`, and returns any other error unchanged. */
+export function toFileError(action: string, error: unknown): unknown {
+  if (!(error instanceof Error && 'syscall' in error)) return error;
+  const isFull = codeOf(error) === 'ENOSPC' || codeOf(error) === 'EDQUOT';
+  return new EraftError(isFull ? 'ERAFT_DISK_FULL' : 'ERAFT_IO', `cannot ${action}: ${error.message}`, {
+    cause: error,
+  });
+}

@@ -1,0 +1,214 @@
+import { subtle } from 'node:crypto';
+import type { Readable } from 'node:stream';
+import type { CompletedPart, S3 } from '@aws-sdk/client-s3';
+import { EraftError } from '../base/errors.js';
+import { clearTimeout, setTimeout, unixMs } from '../base/timers.js';
+import { type BackupTarget, missingObjectError, NAME_PREFIX, type StoredObject, throwIfAborted } from './target.js';
+
+export interface S3Location {
+  readonly bucket: string;
+  /** Empty, or ends with a slash. */
+  readonly prefix: string;
+  readonly endpoint: string | undefined;
+  readonly region: string | undefined;
+}
+
+/** The time for one request with its retries, or for the next chunk of a download. */
+const TIMEOUT_MS = 20_000;
+/** An upload gets additional time for its body, at this rate. */
+const UPLOAD_BYTES_PER_MS_MIN = 100;
+/** Some servers copy the whole object when they join its parts. */
+const JOIN_MS_PER_PART = 1_000;
+const ABANDONED_AFTER_MS = 48 * 3_600_000;
+
+type Request<T> = (client: S3, options: { abortSignal: AbortSignal }) => Promise<T>;
+
+/** Stores objects in an S3-compatible bucket. The AWS SDK finds the credentials, and is loaded by the first request. */
+export class S3Target implements BackupTarget {
+  readonly location: string;
+  readonly #s3: S3Location;
+  readonly #timeoutMs: number;
+  #client: S3 | undefined;
+
+  constructor(location: string, s3: S3Location, timeoutMs = TIMEOUT_MS) {
+    this.location = location;
+    this.#s3 = s3;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  async put(
+    name: string,
+    bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+    signal?: AbortSignal,
+  ): Promise<void> {
+    const object = this.#address(name);
+    const send = <T>(request: Request<T>, extraMs = 0) => this.#send('write to', request, signal, extraMs);
+    const Parts: CompletedPart[] = [];
+    let UploadId: string | undefined;
+    try {
+      for await (const { Body, isLast } of splitIntoParts(bytes, signal)) {
+        const uploadMs = Body.length / UPLOAD_BYTES_PER_MS_MIN;
+        if (isLast && UploadId === undefined) {
+          await send((s3, options) => s3.putObject({ ...object, Body }, options), uploadMs);
+          return;
+        }
+        UploadId ??= (await send((s3, options) => s3.createMultipartUpload(object, options))).UploadId;
+        const part = { ...object, UploadId, PartNumber: Parts.length + 1, Body };
+        const { ETag } = await send((s3, options) => s3.uploadPart(part, options), uploadMs);
+        Parts.push({ ETag, PartNumber: part.PartNumber });
+      }
+      const upload = { ...object, UploadId, MultipartUpload: { Parts } };
+      await send((s3, options) => s3.completeMultipartUpload(upload, options), Parts.length * JOIN_MS_PER_PART);
+    } catch (error) {
+      // The caller does not wait for a server that may be down. discardAbandonedUploads tries again.
+      if (UploadId !== undefined) void this.#abortUpload(object.Key, UploadId, AbortSignal.timeout(2_000));
+      throw error;
+    }
+  }
+
+  async *get(name: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+    const request: Request<{ Body?: unknown }> = (s3, options) =>
+      s3.getObject(this.#address(name), options).catch((error: Error) => {
+        throw error.name === 'NoSuchKey' ? missingObjectError(this.location, name) : error;
+      });
+    const body = (await this.#send('read from', request, signal)).Body as Readable;
+    try {
+      const chunks = body[Symbol.asyncIterator]();
+      for (;;) {
+        const { done, value } = await this.#send('read from', () => chunks.next(), signal);
+        if (done) return;
+        yield value;
+      }
+    } finally {
+      body.destroy();
+    }
+  }
+
+  async *list(signal?: AbortSignal): AsyncGenerator<StoredObject> {
+    const { Bucket, Key: Prefix } = this.#address(NAME_PREFIX);
+    let ContinuationToken: string | undefined;
+    do {
+      const query = { Bucket, Prefix, Delimiter: '/', ContinuationToken };
+      const page = await this.#send('list', (s3, options) => s3.listObjectsV2(query, options), signal);
+      for (const { Key = '', Size = 0 } of page.Contents ?? [])
+        yield { name: Key.slice(this.#s3.prefix.length), bytes: Size };
+      ContinuationToken = page.IsTruncated ? page.NextContinuationToken : undefined;
+    } while (ContinuationToken !== undefined);
+  }
+
+  async delete(name: string, signal?: AbortSignal): Promise<void> {
+    await this.#send('delete from', (s3, options) => s3.deleteObject(this.#address(name), options), signal);
+  }
+
+  /** Ignores failures, because not every server or access policy allows listing uploads. */
+  async discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
+    const { Bucket, Key: Prefix } = this.#address(NAME_PREFIX);
+    const query = { Bucket, Prefix, Delimiter: '/' };
+    const page = await this.#send('list', (s3, options) => s3.listMultipartUploads(query, options), signal).catch(
+      () => undefined,
+    );
+    for (const { Key, UploadId, Initiated } of page?.Uploads ?? []) {
+      if (unixMs() - Number(Initiated) > ABANDONED_AFTER_MS) await this.#abortUpload(Key, UploadId, signal);
+    }
+  }
+
+  async #abortUpload(Key: string | undefined, UploadId: string | undefined, signal?: AbortSignal): Promise<void> {
+    const upload = { Bucket: this.#s3.bucket, Key, UploadId };
+    await this.#send('delete from', (s3, options) => s3.abortMultipartUpload(upload, options), signal).catch(() => {});
+  }
+
+  #address(name: string): { Bucket: string; Key: string } {
+    return { Bucket: this.#s3.bucket, Key: this.#s3.prefix + name };
+  }
+
+  /** Runs a request with a deadline, which also covers the steps that the SDK cannot abort. */
+  async #send<T>(action: string, request: Request<T>, signal?: AbortSignal, extraMs = 0): Promise<T> {
+    throwIfAborted(signal);
+    const controller = new AbortController();
+    const abort = (): void => controller.abort();
+    const aborted = new Promise<never>((_, reject) => controller.signal.addEventListener('abort', reject));
+    const timer = setTimeout(abort, this.#timeoutMs + extraMs);
+    signal?.addEventListener('abort', abort);
+    try {
+      this.#client ??= createClient(this.#s3);
+      return await Promise.race([request(this.#client, { abortSignal: controller.signal }), aborted]);
+    } catch (error) {
+      throwIfAborted(signal);
+      if (EraftError.is(error)) throw error;
+      const reason = controller.signal.aborted ? 'the server did not respond in time' : describeFailure(error);
+      throw new EraftError('ERAFT_IO', `cannot ${action} ${this.location}: ${reason}`);
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener('abort', abort);
+    }
+  }
+}
+
+/** Uses only the error's code, because servers repeat the access key and the session token in their messages. */
+function describeFailure(error: unknown): string {
+  const { name, code, $metadata } = error as NodeJS.ErrnoException & { $metadata?: { httpStatusCode?: number } };
+  if (name === 'CredentialsProviderError')
+    return 'no credentials were found. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or create ~/.aws/credentials.';
+  const status = $metadata?.httpStatusCode;
+  if (status === undefined) return `${code ?? name}. Check the endpoint and the network.`;
+  const reason = /^([A-Z]{1,2}[a-z]+){1,8}$/.test(name) ? `${name} (HTTP ${status})` : `HTTP ${status}`;
+  if (status >= 500) return `${reason}. Check the server and its free space.`;
+  return `${reason}. Check the bucket, the region, the credentials and their permissions.`;
+}
+
+/** Loads the SDK from the installed eraft package, like the addon, so that bundlers do not include it. */
+function loadSdk(): typeof import('@aws-sdk/client-s3') {
+  const { createRequire } = process.getBuiltinModule('node:module');
+  // In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle.
+  const manifestPath = createRequire(import.meta.url ?? __filename).resolve('eraft/package.json');
+  return createRequire(manifestPath)('@aws-sdk/client-s3');
+}
+
+function createClient({ endpoint, region }: S3Location): S3 {
+  const client = new (loadSdk().S3)({
+    ...(endpoint === undefined ? { followRegionRedirects: true } : { endpoint, forcePathStyle: true }),
+    region: region ?? (process.env.AWS_REGION || 'us-east-1'),
+    // The signature already covers the body, and many S3-compatible servers reject the additional checksums.
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+  });
+  // Hashes the body in the thread pool. Without this header, the signer would hash it on the event loop.
+  client.middlewareStack.add(
+    (next) => async (args) => {
+      const { body, headers } = args.request as { body: unknown; headers: Record<string, string> };
+      if (body instanceof Uint8Array)
+        headers['x-amz-content-sha256'] = Buffer.from(await subtle.digest('SHA-256', body)).toString('hex');
+      return next(args);
+    },
+    { step: 'build' },
+  );
+  return client;
+}
+
+/** S3 allows 10,000 parts. Their size starts at 8 MiB and doubles after each 1,000, up to 256 MiB: 1.4 TiB in all. */
+function partBytes(index: number): number {
+  return 2 ** (23 + Math.min(Math.floor(index / 1_000), 5));
+}
+
+/** Yields at least one part. Each part is valid until the next one is requested, because they share a buffer. */
+async function* splitIntoParts(
+  bytes: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<{ Body: Uint8Array; isLast: boolean }> {
+  let index = 0;
+  let buffer = Buffer.allocUnsafe(partBytes(index));
+  let length = 0;
+  for await (let chunk of bytes) {
+    throwIfAborted(signal);
+    while (length + chunk.length > buffer.length) {
+      buffer.set(chunk.subarray(0, buffer.length - length), length);
+      chunk = chunk.subarray(buffer.length - length);
+      yield { Body: buffer, isLast: false };
+      if (partBytes(++index) > buffer.length) buffer = Buffer.allocUnsafe(partBytes(index));
+      length = 0;
+    }
+    buffer.set(chunk, length);
+    length += chunk.length;
+  }
+  yield { Body: buffer.subarray(0, length), isLast: true };
+}
