@@ -35,6 +35,7 @@ export { Client, type ClientEvents, type ClientOptions, type ClientState } from 
 export { codecs } from './client/codecs.js';
 export type * from './client/key-value.js';
 export type { Compaction } from './proto/backup-frames.js';
+export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ShardStatus } from './proto/status.js';
 export type { ClientTlsOptions, Pem } from './tls/options.js';

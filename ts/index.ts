@@ -45,6 +45,7 @@ export type { Survivor, SurvivorPeer } from './embed/survivor.js';
 export type { HistogramSnapshot, MetricsSnapshot, PeerMetrics } from './kv/status/metrics.js';
 export type { NodeLimits } from './multiraft/options.js';
 export type { Compaction } from './proto/backup-frames.js';
+export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
 export type { FollowerLag, Vitals } from './proto/vitals.js';

@@ -154,7 +154,7 @@ async function sendPeerJoinRequest(
  * voters, and `level` is like etcd's cluster version. `parent` is zero, because the group was not created by a split.
  */
 export function toJoinResult(
-  { bootstrapId, index, nextId, voters, level, splitLimits, readLeaseMs, nodes }: MembersReply,
+  { bootstrapId, index, nextId, voters, level, splitLimits, readLeaseMs, backup, nodes }: MembersReply,
   { directoryId }: JoinRequest,
 ): JoinResult {
   const ownNode = nodes.find((node) => node.directoryId === directoryId);
@@ -171,7 +171,7 @@ export function toJoinResult(
     id: ownNode.id,
     bootstrapId,
     index,
-    conf: { members: new Map(members), nextId, voters, level, splitLimits, readLeaseMs, parent: 0 },
+    conf: { members: new Map(members), nextId, voters, level, splitLimits, readLeaseMs, backup, parent: 0 },
   };
 }
 

@@ -6,6 +6,7 @@ import type { FeatureLevel } from '../base/feature-level.js';
 import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
 import { NO_VERDICT, type Verdict } from './consistency.js';
+import { BACKUP_TARGET_LENGTH_MAX, type BackupSetting, isBackupSetting } from './continuous-backup.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
 import {
@@ -71,6 +72,11 @@ export interface GroupConf {
   readonly verdict?: Verdict | undefined;
   /** The duration of read leases, or zero if they are off. Absent if it was never set. Shards copy the meta group's. */
   readonly readLeaseMs?: number | undefined;
+  /**
+   * The setting of continuous backup (meta group only). Absent if it is off. Restore and recovery write a configuration
+   * without it, so a copy of a cluster never touches the original's backups.
+   */
+  readonly backup?: BackupSetting | undefined;
 }
 
 export const READ_LEASE_MS_MIN = 50;
@@ -137,6 +143,7 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const diverged = verdict.diverged.filter((id) => members.has(id)).map(BigInt);
   // The offset zero omits the field.
   const divergedVector = diverged.length === 0 ? 0 : ConfTable.createDivergedVector(builder, diverged);
+  const backupTarget = conf.backup === undefined ? 0 : builder.createString(conf.backup.target);
   const { size = 0, load = 0 } = splitLimits;
   const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
   const originFields = [
@@ -159,6 +166,9 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
       divergedVector,
       verdict.isDisputed,
       conf.readLeaseMs === 0 ? READ_LEASES_OFF : (conf.readLeaseMs ?? 0),
+      backupTarget,
+      BigInt(conf.backup?.fullEveryMs ?? 0),
+      BigInt(conf.backup?.retentionMs ?? 0),
     ),
   );
   return builder.asUint8Array().slice();
@@ -210,6 +220,7 @@ function parseGroupConf(bytes: Uint8Array): GroupConf {
     ...readSplitFields(table),
     ...readVerdict(table, members),
     ...parseReadLease(table.u32(14)),
+    ...readBackup(table),
   };
 }
 
@@ -218,6 +229,15 @@ function parseReadLease(ms: number): Pick<GroupConf, 'readLeaseMs'> {
   if (ms === READ_LEASES_OFF) return { readLeaseMs: 0 };
   if (ms < READ_LEASE_MS_MIN || ms > READ_LEASE_MS_MAX) throw malformed(`invalid read lease of ${ms} ms`);
   return { readLeaseMs: ms };
+}
+
+function readBackup(table: TableReader): Pick<GroupConf, 'backup'> {
+  // A UTF-16 code unit takes at most three bytes.
+  const target = table.string(15, 3 * BACKUP_TARGET_LENGTH_MAX);
+  if (target === '') return {};
+  const backup = { target, fullEveryMs: table.u64(16), retentionMs: table.u64(17) };
+  if (!isBackupSetting(backup)) throw malformed('invalid backup setting');
+  return { backup };
 }
 
 function readSplitFields(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {

@@ -3,6 +3,7 @@
 
 import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
+import { type BackupSetting, type BackupStatus, isBackupSetting, isBackupStatus } from './continuous-backup.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
 import { decodeJson, encodeJson } from './json-frames.js';
@@ -52,6 +53,8 @@ export type MembershipChange =
   | { readonly type: 'voters'; readonly count: number }
   /** Sets the duration of read leases. Zero turns them off. */
   | { readonly type: 'readLease'; readonly ms: number }
+  /** Configures continuous backup, or turns it off if there is no setting. */
+  | { readonly type: 'backup'; readonly setting?: BackupSetting | undefined }
   /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
   | ({ readonly type: 'limits' } & Partial<SplitLimits>);
 
@@ -101,6 +104,9 @@ export interface MembersReply {
   readonly splitLimits?: Partial<SplitLimits> | undefined;
   /** The duration of read leases, or zero if they are off. Absent if it was never set. */
   readonly readLeaseMs?: number | undefined;
+  /** The setting and the state of continuous backup. Absent if it is off. */
+  readonly backup?: BackupSetting | undefined;
+  readonly backupStatus?: BackupStatus | undefined;
   readonly nodes: readonly NodeInfo[];
 }
 
@@ -129,6 +135,8 @@ const isReply = hasFields({
   level: hasFields({ number: isNonNegativeInteger, since: isString() }),
   splitLimits: isOptional(isSplitLimitOverrides),
   readLeaseMs: isOptional(isReadLeaseSetting),
+  backup: isOptional(isBackupSetting),
+  backupStatus: isOptional(isBackupStatus),
   nodes: isListOf(isNode),
 });
 
@@ -186,6 +194,10 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
     case 'readLease':
       if (isReadLeaseSetting(fields.ms)) return { type: 'readLease', ms: fields.ms };
       throw malformed(`the duration of read leases must be 0 or an integer ${READ_LEASE_RANGE}`);
+    case 'backup':
+      return fields.setting === undefined
+        ? { type: 'backup' }
+        : { type: 'backup', setting: readBackupSetting(fields.setting) };
     case 'limits':
       if (isSplitLimitOverrides(fields)) return { type: 'limits', ...pickSplitLimits(fields) };
       throw malformed('each split limit must be a positive integer or null');
@@ -199,6 +211,12 @@ export function decodeMembersReply(body: Uint8Array): MembersReply {
   const reply = decodeJson(body, JSON_BYTES_MAX) as MembersReply;
   if (isReply(reply)) return reply;
   throw malformed('invalid membership reply');
+}
+
+function readBackupSetting(value: unknown): BackupSetting {
+  if (!isBackupSetting(value)) throw malformed('the backup setting has an invalid target, interval or retention');
+  const { target, fullEveryMs, retentionMs } = value;
+  return { target, fullEveryMs, retentionMs };
 }
 
 /** Returns a field of a join request, and throws unless it is a string that matches `pattern`. */

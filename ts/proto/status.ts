@@ -5,6 +5,7 @@
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
+import type { BackupStatus } from './continuous-backup.js';
 import { readJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNumber, isString } from './json-validators.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
@@ -100,6 +101,10 @@ export interface NodeStatus {
    * `coordinator` is the shard that must decide the transaction.
    */
   readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
+  /** The state of continuous backup. Only the meta group's leader reports it. */
+  readonly backup?: BackupStatus;
+  /** The reason why this node could not continue the backups if it became the leader. */
+  readonly backupTargetProblem?: string;
   /** The node's eraft version. */
   readonly version?: string;
   /** The highest feature level (version of replicated behaviour) that the node supports. */
@@ -211,6 +216,8 @@ export interface ClusterStatus {
   readonly splitLimits?: SplitLimits;
   /** The duration of read leases in milliseconds, or null if they are off. */
   readonly readLeaseMs?: number | null;
+  /** The state of continuous backup. Absent if it is off. */
+  readonly backup?: BackupStatus;
   /** The results of the consistency checks. */
   readonly consistency?: ConsistencyStatus;
 }

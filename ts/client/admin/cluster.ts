@@ -7,6 +7,15 @@ import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ShardCheck } from '../../proto/consistency.js';
+import {
+  BACKUP_DEFAULTS,
+  BACKUP_PERIOD_MS_MIN,
+  BACKUP_TARGET_LENGTH_MAX,
+  type BackupOptions,
+  type BackupSetting,
+  type BackupStatus,
+  isBackupTargetText,
+} from '../../proto/continuous-backup.js';
 import { FRAME } from '../../proto/frame.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
 import {
@@ -211,6 +220,27 @@ export interface Cluster {
    */
   setReadLease(ms: number | null, options?: CallOptions): Promise<void>;
   /**
+   * Turns continuous backup on or off, for the whole cluster. The leader then uploads periodic full backups, and a
+   * restore point every few seconds. Resolves when the leader has written to the target and the cluster has recorded
+   * the setting; `backupStatus` shows when the first point is complete. See docs/how-to/operate/continuous-backup.md.
+   *
+   * @param backup - Replaces the whole setting. `null` turns backup off, and leaves the files in the target.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of another
+   *   cluster. The setting is then unchanged.
+   * @example
+   * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
+   */
+  setBackup(backup: BackupOptions | null, options?: CallOptions): Promise<void>;
+  /**
+   * Reports what continuous backup can restore, and why it is failing if it is.
+   *
+   * @returns Null if continuous backup is off.
+   * @example
+   * const status = await client.cluster.backupStatus();
+   * console.log(status?.ageMs, status?.problem);
+   */
+  backupStatus(options?: CallOptions): Promise<BackupStatus | null>;
+  /**
    * Compares the replicas of every shard, and of the meta group, while the cluster keeps serving. Each replica hashes
    * its whole state at the same log index. A replica that disagrees with a quorum serves nothing from then on, until a
    * check finds that it agrees again; see `rebuild`.
@@ -366,6 +396,16 @@ export class ClusterAdmin implements Cluster {
     await awaitAdminChange(this.#sendMembersRequest('the request to change read leases', change, options), options);
   }
 
+  async setBackup(backup: BackupOptions | null, options?: CallOptions): Promise<void> {
+    const change = { type: 'backup', setting: backup === null ? undefined : validateBackupOptions(backup) } as const;
+    await awaitAdminChange(this.#sendMembersRequest('the request to configure backup', change, options), options);
+  }
+
+  async backupStatus(options?: CallOptions): Promise<BackupStatus | null> {
+    const reply = await this.#sendMembersRequest('the request for the backup status', { type: 'list' }, options);
+    return reply.backupStatus ?? null;
+  }
+
   async check(options?: Parameters<Cluster['check']>[0]): Promise<readonly ShardCheck[]> {
     validateOptionNames('check', options, ['shard', ...CALL_OPTION_NAMES]);
     const { shard, ...callOptions } = options ?? {};
@@ -457,6 +497,19 @@ function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits>
       );
   }
   return pickSplitLimits(limits);
+}
+
+function validateBackupOptions(backup: BackupOptions): BackupSetting {
+  if (typeof backup !== 'object') throw new TypeError('backup must be null or an object: { target }');
+  validateOptionNames('setBackup', backup, ['target', 'fullEveryMs', 'retentionMs']);
+  const { target, fullEveryMs = BACKUP_DEFAULTS.fullEveryMs, retentionMs = BACKUP_DEFAULTS.retentionMs } = backup;
+  if (!isBackupTargetText(target))
+    throw new TypeError(
+      `target must be a directory or an s3:// URL of 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`,
+    );
+  validateInteger(fullEveryMs, 'fullEveryMs', BACKUP_PERIOD_MS_MIN);
+  validateInteger(retentionMs, 'retentionMs', BACKUP_PERIOD_MS_MIN);
+  return { target, fullEveryMs, retentionMs };
 }
 
 function validateOddCount(count: number): number {

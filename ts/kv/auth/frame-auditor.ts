@@ -75,6 +75,9 @@ export class FrameAuditor {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
+        // The target has not been validated yet, and may contain a misplaced secret.
+        if (request.type === 'backup')
+          return { action: `backup.${request.setting ? 'enable' : 'disable'}`, details: {} };
         // A `limits` request sets the thresholds for automatic shard splits, so it is audited under `shards`.
         return actionUnlessReadOnly(
           request.type === 'limits' ? 'shards' : 'nodes',

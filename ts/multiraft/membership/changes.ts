@@ -79,6 +79,8 @@ export function applyChange(conf: GroupConf, change: RequestedChange, view: Memb
       return conf.voters === change.count ? conf : { ...conf, voters: change.count };
     case 'readLease':
       return conf.readLeaseMs === change.ms ? conf : { ...conf, readLeaseMs: change.ms };
+    case 'backup':
+      return isDeepStrictEqual(conf.backup, change.setting) ? conf : { ...conf, backup: change.setting };
     case 'limits':
       return applySplitLimits(conf, change);
     case 'place':

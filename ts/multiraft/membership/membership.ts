@@ -358,8 +358,8 @@ export class Membership {
       return [id, { ...member, directoryId }];
     });
     // Cluster-wide settings come from the snapshot. Here `voters` is a count: how many voters the cluster should have.
-    const { voters, level, splitLimits, verdict, readLeaseMs } = conf;
-    return { ...this.#conf, members: new Map(members), voters, level, splitLimits, verdict, readLeaseMs };
+    const { voters, level, splitLimits, verdict, readLeaseMs, backup } = conf;
+    return { ...this.#conf, members: new Map(members), voters, level, splitLimits, verdict, readLeaseMs, backup };
   }
 
   #setMember(id: ReplicaId, member: Member): void {

@@ -74,6 +74,7 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
   const members = [...conf.members].map(([id, { role }]) => [id, { directoryId: null, role, address: '' }] as const);
   return {
     ...conf,
+    backup: undefined,
     members: new Map(members),
     // `nextId` must be above the replica ids of all members. A replica id has an ordinal in its high part and the node
     // id in its low part. A group's initial members have ordinal 0, so later ones start at 1.

@@ -2838,6 +2838,9 @@ impl<'a> ConfState<'a> {
   pub const VT_DIVERGED: ::flatbuffers::VOffsetT = 28;
   pub const VT_IS_DISPUTED: ::flatbuffers::VOffsetT = 30;
   pub const VT_READ_LEASE_MS: ::flatbuffers::VOffsetT = 32;
+  pub const VT_BACKUP_TARGET: ::flatbuffers::VOffsetT = 34;
+  pub const VT_BACKUP_FULL_EVERY_MS: ::flatbuffers::VOffsetT = 36;
+  pub const VT_BACKUP_RETENTION_MS: ::flatbuffers::VOffsetT = 38;
 
   #[inline]
   pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2849,11 +2852,14 @@ impl<'a> ConfState<'a> {
     args: &'args ConfStateArgs<'args>
   ) -> ::flatbuffers::WIPOffset<ConfState<'bldr>> {
     let mut builder = ConfStateBuilder::new(_fbb);
+    builder.add_backup_retention_ms(args.backup_retention_ms);
+    builder.add_backup_full_every_ms(args.backup_full_every_ms);
     builder.add_checked_at_ms(args.checked_at_ms);
     builder.add_origin_limit(args.origin_limit);
     builder.add_split_load(args.split_load);
     builder.add_split_size(args.split_size);
     builder.add_next_id(args.next_id);
+    if let Some(x) = args.backup_target { builder.add_backup_target(x); }
     builder.add_read_lease_ms(args.read_lease_ms);
     if let Some(x) = args.diverged { builder.add_diverged(x); }
     builder.add_origin_from(args.origin_from);
@@ -2973,6 +2979,27 @@ impl<'a> ConfState<'a> {
     // which contains a valid value in this slot
     unsafe { self._tab.get::<u32>(ConfState::VT_READ_LEASE_MS, Some(0)).unwrap()}
   }
+  #[inline]
+  pub fn backup_target(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ConfState::VT_BACKUP_TARGET, None)}
+  }
+  #[inline]
+  pub fn backup_full_every_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_BACKUP_FULL_EVERY_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn backup_retention_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_BACKUP_RETENTION_MS, Some(0)).unwrap()}
+  }
 }
 
 impl ::flatbuffers::Verifiable for ConfState<'_> {
@@ -2996,6 +3023,9 @@ impl ::flatbuffers::Verifiable for ConfState<'_> {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("diverged", Self::VT_DIVERGED, false)?
      .visit_field::<bool>("is_disputed", Self::VT_IS_DISPUTED, false)?
      .visit_field::<u32>("read_lease_ms", Self::VT_READ_LEASE_MS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("backup_target", Self::VT_BACKUP_TARGET, false)?
+     .visit_field::<u64>("backup_full_every_ms", Self::VT_BACKUP_FULL_EVERY_MS, false)?
+     .visit_field::<u64>("backup_retention_ms", Self::VT_BACKUP_RETENTION_MS, false)?
      .finish();
     Ok(())
   }
@@ -3016,6 +3046,9 @@ pub struct ConfStateArgs<'a> {
     pub diverged: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
     pub is_disputed: bool,
     pub read_lease_ms: u32,
+    pub backup_target: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub backup_full_every_ms: u64,
+    pub backup_retention_ms: u64,
 }
 impl<'a> Default for ConfStateArgs<'a> {
   #[inline]
@@ -3036,6 +3069,9 @@ impl<'a> Default for ConfStateArgs<'a> {
       diverged: None,
       is_disputed: false,
       read_lease_ms: 0,
+      backup_target: None,
+      backup_full_every_ms: 0,
+      backup_retention_ms: 0,
     }
   }
 }
@@ -3106,6 +3142,18 @@ impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfStateBuilder<'a, 'b, A> {
     self.fbb_.push_slot::<u32>(ConfState::VT_READ_LEASE_MS, read_lease_ms, 0);
   }
   #[inline]
+  pub fn add_backup_target(&mut self, backup_target: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_BACKUP_TARGET, backup_target);
+  }
+  #[inline]
+  pub fn add_backup_full_every_ms(&mut self, backup_full_every_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_BACKUP_FULL_EVERY_MS, backup_full_every_ms, 0);
+  }
+  #[inline]
+  pub fn add_backup_retention_ms(&mut self, backup_retention_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_BACKUP_RETENTION_MS, backup_retention_ms, 0);
+  }
+  #[inline]
   pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ConfStateBuilder<'a, 'b, A> {
     let start = _fbb.start_table();
     ConfStateBuilder {
@@ -3138,6 +3186,9 @@ impl ::core::fmt::Debug for ConfState<'_> {
       ds.field("diverged", &self.diverged());
       ds.field("is_disputed", &self.is_disputed());
       ds.field("read_lease_ms", &self.read_lease_ms());
+      ds.field("backup_target", &self.backup_target());
+      ds.field("backup_full_every_ms", &self.backup_full_every_ms());
+      ds.field("backup_retention_ms", &self.backup_retention_ms());
       ds.finish()
   }
 }

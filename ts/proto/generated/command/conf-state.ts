@@ -121,8 +121,25 @@ readLeaseMs():number {
   return offset ? this.bb!.readUint32(this.bb_pos + offset) : 0;
 }
 
+backupTarget():string|null
+backupTarget(optionalEncoding:flatbuffers.Encoding):string|Uint8Array|null
+backupTarget(optionalEncoding?:any):string|Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 34);
+  return offset ? this.bb!.__string(this.bb_pos + offset, optionalEncoding) : null;
+}
+
+backupFullEveryMs():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 36);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
+backupRetentionMs():bigint {
+  const offset = this.bb!.__offset(this.bb_pos, 38);
+  return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
+}
+
 static startConfState(builder:flatbuffers.Builder) {
-  builder.startObject(15);
+  builder.startObject(18);
 }
 
 static addMembers(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset) {
@@ -209,12 +226,24 @@ static addReadLeaseMs(builder:flatbuffers.Builder, readLeaseMs:number) {
   builder.addFieldInt32(14, readLeaseMs, 0);
 }
 
+static addBackupTarget(builder:flatbuffers.Builder, backupTargetOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(15, backupTargetOffset, 0);
+}
+
+static addBackupFullEveryMs(builder:flatbuffers.Builder, backupFullEveryMs:bigint) {
+  builder.addFieldInt64(16, backupFullEveryMs, BigInt('0'));
+}
+
+static addBackupRetentionMs(builder:flatbuffers.Builder, backupRetentionMs:bigint) {
+  builder.addFieldInt64(17, backupRetentionMs, BigInt('0'));
+}
+
 static endConfState(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number, splitSize:bigint, splitLoad:bigint, originFrom:number, originBy:number, originLimit:bigint, checkedAtMs:bigint, divergedOffset:flatbuffers.Offset, isDisputed:boolean, readLeaseMs:number):flatbuffers.Offset {
+static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Offset, nextId:bigint, voters:number, level:number, levelSinceOffset:flatbuffers.Offset, parent:number, splitSize:bigint, splitLoad:bigint, originFrom:number, originBy:number, originLimit:bigint, checkedAtMs:bigint, divergedOffset:flatbuffers.Offset, isDisputed:boolean, readLeaseMs:number, backupTargetOffset:flatbuffers.Offset, backupFullEveryMs:bigint, backupRetentionMs:bigint):flatbuffers.Offset {
   ConfState.startConfState(builder);
   ConfState.addMembers(builder, membersOffset);
   ConfState.addNextId(builder, nextId);
@@ -231,6 +260,9 @@ static createConfState(builder:flatbuffers.Builder, membersOffset:flatbuffers.Of
   ConfState.addDiverged(builder, divergedOffset);
   ConfState.addIsDisputed(builder, isDisputed);
   ConfState.addReadLeaseMs(builder, readLeaseMs);
+  ConfState.addBackupTarget(builder, backupTargetOffset);
+  ConfState.addBackupFullEveryMs(builder, backupFullEveryMs);
+  ConfState.addBackupRetentionMs(builder, backupRetentionMs);
   return ConfState.endConfState(builder);
 }
 }

@@ -1,0 +1,61 @@
+// The replicated setting of continuous backup, and its status.
+import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
+
+/** Where and how a cluster backs itself up. */
+export interface BackupOptions {
+  /**
+   * An absolute path of a directory that all nodes share, or `s3://bucket/prefix?endpoint=URL&region=NAME`. At most
+   * 1,024 characters. Each node takes S3 credentials from its own environment.
+   */
+  readonly target: string;
+  /** The longest time between full backups, in milliseconds. At least 1,000. Default: one day. */
+  readonly fullEveryMs?: number | undefined;
+  /** How long a restore point is kept at least, in milliseconds. At least 1,000. Default: seven days. */
+  readonly retentionMs?: number | undefined;
+}
+
+export interface BackupSetting extends BackupOptions {
+  readonly fullEveryMs: number;
+  readonly retentionMs: number;
+}
+
+/** The state of continuous backup, as the leader knows it. Times are milliseconds since the Unix epoch. */
+export interface BackupStatus {
+  /** The directory or S3 location. */
+  readonly target: string;
+  /** The longest time between full backups, in milliseconds. */
+  readonly fullEveryMs: number;
+  /** How long a restore point is kept at least, in milliseconds. */
+  readonly retentionMs: number;
+  /** The time of the newest point that can be restored. Absent if there is none, or the target has not been read yet. */
+  readonly newestPointMs?: number | undefined;
+  /** The time that has passed since `newestPointMs`, by the leader's clock. */
+  readonly ageMs?: number | undefined;
+  /** The periods that can be restored, oldest first. At most the newest 100 are listed. */
+  readonly ranges: readonly { readonly fromMs: number; readonly toMs: number }[];
+  /** The periods between `ranges`, which have no restore points. */
+  readonly gaps: readonly { readonly fromMs: number; readonly toMs: number }[];
+  /** The reason why backups are failing. Absent while they succeed. */
+  readonly problem?: string | undefined;
+  /** The id of a shard that prevents restore points, because it is unavailable. */
+  readonly blockedShard?: number | undefined;
+}
+
+const DAY_MS = 86_400_000;
+export const BACKUP_DEFAULTS = { fullEveryMs: DAY_MS, retentionMs: 7 * DAY_MS } as const;
+export const BACKUP_PERIOD_MS_MIN = 1_000;
+export const BACKUP_TARGET_LENGTH_MAX = 1_024;
+
+const isPeriod = (ms: unknown): boolean => Number.isSafeInteger(ms) && (ms as number) >= BACKUP_PERIOD_MS_MIN;
+
+/** Excludes control characters, which could forge log lines, and text that UTF-8 cannot encode. */
+export function isBackupTargetText(target: unknown): target is string {
+  return typeof target === 'string' && target.length <= BACKUP_TARGET_LENGTH_MAX && /^[^\p{Cc}\p{Cs}]+$/u.test(target);
+}
+
+export function isBackupSetting(value: unknown): value is BackupSetting {
+  return hasFields({ target: isBackupTargetText, fullEveryMs: isPeriod, retentionMs: isPeriod })(value);
+}
+
+const isRangeList = isListOf(hasFields({ fromMs: isNumber, toMs: isNumber }));
+export const isBackupStatus = hasFields({ target: isString(), ranges: isRangeList, gaps: isRangeList });
