@@ -373,8 +373,8 @@ export declare class Engine {
   readChanges(group: number, tag: number, request: Uint8Array): void
   /**
    * Adds up the sizes of keys and values from the key `first` on, until the total reaches about
-   * `bytes`. The response with `tag` holds the total as a u32, and then the last key counted.
-   * The response is empty if there are no keys from `first` on.
+   * `bytes`. The response with `tag` holds the total and the number of keys, each as a u32, and
+   * then the last key counted. The response is empty if there are no keys from `first` on.
    */
   measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void
   /**

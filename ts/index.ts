@@ -48,7 +48,7 @@ export type { Compaction } from './proto/backup-frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ConsistencyStatus, Mismatch, ShardStatus } from './proto/status.js';
-export type { FollowerLag, Vitals } from './proto/vitals.js';
+export type { FollowerLag, ShardUsage, Vitals } from './proto/vitals.js';
 export type { ServerLimits } from './server/limits.js';
 export type { BackendChoice } from './server/server.js';
 export {

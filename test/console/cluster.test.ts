@@ -80,6 +80,16 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     });
   });
 
+  test('shows the CPU and memory of another node, and the keys and load of the shard that it leads', () =>
+    visit(url, async (page) => {
+      await page.getByRole('row', { name: /^Node 2.* \d+% [\d.]+ MiB/ }).waitFor();
+      await page.getByRole('link', { name: 'Shards' }).click();
+      await eventually(async () => {
+        await client.get('greeting');
+        assert.ok(await page.getByRole('row', { name: / 1 13 B [1-9]\d* ops?\/s/ }).isVisible());
+      });
+    }));
+
   test('marks a shard that has a diverged replica, also during a dispute', () =>
     visit(url, async (page) => {
       const status = parseClusterStatus(await (await fetch(`${url}v1/status`)).text());

@@ -90,6 +90,75 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
       });
     }));
 
+  test('the prefix tree skips over subtrees, and continues after a full page', () =>
+    withStore(async (store, url) => {
+      const numbered = (length: number, key: (i: number) => string) => Array.from({ length }, (_, i) => key(i));
+      // `big0` is the first key after the subtree `big/`.
+      const keys = [...numbered(3_000, (i) => `big/${i}`), 'big0:a', 'leaf', ...numbered(60, (i) => `ü:${10 + i}/a`)];
+      await Promise.all([...keys, Uint8Array.of(255, 47, 1)].map((key) => store.put(key, '')));
+      await visit(url, async (page) => {
+        let scans = 0;
+        page.on('request', (request) => request.url().includes('scan/page') && scans++);
+        await page.getByRole('link', { name: 'Keys' }).click();
+        const tree = page.getByRole('region', { name: 'Key tree' });
+        await waitForText(tree, 'big/');
+        assert.deepEqual(await tree.getByRole('link').allInnerTexts(), ['Everything', 'big/', 'big0:', 'ü:', '\\xff/']);
+        assert.equal(scans, 2);
+        await tree.getByText('ü:').click();
+        await button(tree, 'Look for more').click();
+        await tree.getByText('69/').click();
+        await button(page, 'ü:69/a').waitFor();
+        assert.equal(await tree.getByRole('link').count(), 65);
+        await page.goBack();
+        await button(page, 'ü:10/a').waitFor();
+        assert.equal(await textbox(page, 'Prefix').inputValue(), 'ü:');
+      });
+    }));
+
+  test('a link opens a key with its TTL and exactly formatted JSON, and an edit keeps the TTL', () =>
+    withStore(async (store, url) => {
+      const kv = store.as('utf8', 'utf8');
+      const key = 'a?b&c=#d +%2F';
+      const value = '{"id":12345678901234567890,"1":[1.0,{ }],"s":"\\" ,{\\\\"}';
+      await kv.put(key, value, { ttlMs: 5 * 3_600_000 });
+      await visit(`${url}#keys?key=a`, async (page) => {
+        await page.getByRole('alert').waitFor();
+        await button(page.getByRole('row', { name: 'in 5 hours' }), key).click();
+        const link = await page.getByRole('link', { name: 'Link to this key' }).getAttribute('href');
+        assert.equal(page.url(), url + link);
+        await page.reload();
+        assert.equal(
+          await textOf(page.locator('pre')),
+          '{\n  "id": 12345678901234567890,\n  "1": [\n    1.0,\n    {}\n  ],\n  "s": "\\" ,{\\\\"\n}',
+        );
+        assert.equal(await textbox(page, 'Value').inputValue(), value);
+        await assertAccessible(page);
+        await textbox(page, 'Value').fill('edited');
+        await confirmDialog(page, 'Save');
+        const edited = await kv.getEntry(key);
+        assert.deepEqual([edited?.value, Math.round((edited?.ttlMs ?? 0) / 3_600_000)], ['edited', 5]);
+
+        await page.goto(url + link);
+        await page.getByLabel('keep any existing expiry').uncheck();
+        await confirmDialog(page, 'Save');
+        await page.getByRole('row', { name: 'edited never' }).waitFor();
+      });
+    }));
+
+  test('counts the keys of a shard that needs several scans, and counts again after a split and a write', () =>
+    withStore(async (store, url) => {
+      for (const key of 'abcdefghij') await store.put(key, new Uint8Array(1024 ** 2));
+      assert.equal((await store.status()).nodes[0]?.shardUsage, undefined);
+      await visit(`${url}#shards`, async (page) => {
+        await page.getByRole('row', { name: '10 10.0 MiB' }).waitFor();
+        await store.cluster.split('b');
+        for (const name of ['1 1.0 MiB', '9 9.0 MiB']) await page.getByRole('row', { name }).waitFor();
+        await store.put('a2', '');
+        await page.getByRole('row', { name: '2 1.0 MiB' }).waitFor();
+        await assertAccessible(page);
+      });
+    }));
+
   test('displays markup and binary data literally, and saves the same bytes', () =>
     withStore(async (store, url) => {
       const markup = '<img src=//evil.example onerror=alert(1)>';

@@ -15,7 +15,7 @@ import { listFiles, readText } from '../support/sources.js';
  */
 const VITALS: Vitals = {
   ...{ timeMs: 0, startedMs: 0, uptimeMs: 0, writes: 0, reads: 0, elections: 0, receiving: false, lags: [] },
-  ...{ syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
+  ...{ cpuMs: 0, syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
 };
 
 /**

@@ -19,7 +19,7 @@ const EXEMPT = Object.values({
     'ts/multiraft/snapshot/storage-files.ts',
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
-    'ts/kv/split/by-size.ts',
+    'ts/kv/measure-span.ts',
     'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',

@@ -26,6 +26,14 @@ export function escapeBytes(json: JsonBytes): string {
     .replace(/[^!-~]/g, (char) => toHex([char.charCodeAt(0)], '\\x'));
 }
 
+export function escapeRawBytes(bytes: Uint8Array): string {
+  try {
+    return escapeBytes(new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes));
+  } catch {
+    return escapeBytes(toJsonBytes(bytes));
+  }
+}
+
 /** The inverse of `escapeBytes`. `text.split` puts literal text at the even indexes, and escapes at the odd ones. */
 export function unescapeBytes(text: string): Uint8Array {
   const parts = text.split(/(\\\\|\\x[\da-fA-F]{2})/).flatMap((part, i) => {

@@ -1,11 +1,12 @@
 // The web console's view of the cluster, polled from the node that served the page. If the node stops responding, the
 // last state is kept.
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Diagnosis, diagnose } from '../doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint } from '../doctor/trend.js';
 import type { ClusterStatus } from '../proto/status.js';
 import type { Whoami } from '../proto/users.js';
 import { errorMessage, httpStatusOf, poll, requestJson } from './api.js';
+import { computeUsage, type Usage } from './usage.js';
 
 const POLL_INTERVAL_MS = 1_000;
 /** Short, so that a hung node is not shown as healthy for long. */
@@ -16,6 +17,7 @@ export interface ClusterSnapshot {
   readonly fetchedAt: Date;
   readonly status: ClusterStatus;
   readonly diagnosis: Diagnosis;
+  readonly usage: Usage;
   readonly points: readonly TrendPoint[];
 }
 
@@ -28,28 +30,31 @@ export interface ClusterState {
   readonly error?: string;
 }
 
-export function useClusterState(): ClusterState {
+/** `withShardUsage` makes the nodes count keys, so it is set only while those figures are shown. */
+export function useClusterState(withShardUsage: boolean): ClusterState {
+  const wantsUsage = useRef(false);
+  wantsUsage.current = withShardUsage;
   const [state, setState] = useState<ClusterState>({});
   useEffect(() => {
     let previous: ClusterState = {};
     return poll(POLL_INTERVAL_MS, async () => {
       // Stop requesting until the user signs in, which remounts the console.
       if (previous.user === null) return;
-      previous = await fetchClusterState(previous);
+      previous = await fetchClusterState(previous, wantsUsage.current && !document.hidden);
       setState(previous);
     });
   }, []);
   return state;
 }
 
-async function fetchClusterState(previous: ClusterState): Promise<ClusterState> {
+async function fetchClusterState(previous: ClusterState, withShardUsage: boolean): Promise<ClusterState> {
   const requestInit = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
   try {
     const user = await requestJson<Whoami>('whoami', requestInit);
     if (!user.admin && !user.monitor) return { user };
     const points = previous.snapshot?.points ?? [];
     const [status, newPoints] = await Promise.all([
-      requestJson<ClusterStatus>('status', requestInit),
+      requestJson<ClusterStatus>(`status?usage=${withShardUsage}`, requestInit),
       // The chart data is optional: an overloaded node rejects this request, but still serves the status.
       requestJson<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, requestInit).catch(() => []),
     ]);
@@ -59,6 +64,7 @@ async function fetchClusterState(previous: ClusterState): Promise<ClusterState> 
         fetchedAt: new Date(),
         status,
         diagnosis: diagnose(status),
+        usage: computeUsage(previous.snapshot?.status, status),
         points: appendTrendPoints(points, newPoints),
       },
     };

@@ -16,6 +16,7 @@ import { Icon } from './components.js';
 import { Checks, ConnectionLost, HEALTH_LABELS, Health } from './health.js';
 import { KeysView } from './keys.js';
 import { NodeTable } from './nodes.js';
+import { useRoute } from './route.js';
 import { ShardsView } from './shards.js';
 import { SignIn } from './sign-in.js';
 
@@ -32,9 +33,10 @@ function App() {
  * keys.
  */
 function Session({ onTokenChange }: { onTokenChange: () => void }) {
-  const clusterState = useClusterState();
+  const route = useRoute();
+  const clusterState = useClusterState(/* withShardUsage */ route.view === '#shards');
   const { user, snapshot, error } = clusterState;
-  const hash = useHash();
+  const hash = Object.hasOwn(VIEWS, route.view) ? route.view : '#overview';
   const [theme, toggleTheme] = useTheme();
   const view = snapshot ? hash : '#keys';
   const healthLabel = error ? 'No contact' : snapshot && HEALTH_LABELS[snapshot.diagnosis.state];
@@ -105,34 +107,24 @@ function CurrentView({
   const [action, setAction] = useState<ClusterAction>();
   if (!user) return null;
   if (snapshot === undefined || view === '#keys') return <KeysView rights={user} />;
-  const { status, diagnosis, points } = snapshot;
+  const { status, diagnosis, points, usage } = snapshot;
   // Cluster changes need a leader, so actions are offered only if there is one.
   const startAction = user.admin && !error && status.leader !== null ? setAction : undefined;
   return (
     <>
       {view === '#shards' ? (
-        <ShardsView status={status} startAction={startAction} />
+        <ShardsView status={status} usage={usage} startAction={startAction} />
       ) : (
         <>
           {!error && <Health status={status} diagnosis={diagnosis} />}
           <Charts points={points} theme={theme} />
-          <NodeTable status={status} startAction={startAction} />
+          <NodeTable status={status} usage={usage} startAction={startAction} />
           {!error && <Checks diagnosis={diagnosis} />}
         </>
       )}
       {action && <ConfirmationDialog action={action} onClose={() => setAction(undefined)} />}
     </>
   );
-}
-
-function useHash(): string {
-  const [hash, setHash] = useState(location.hash);
-  useLayoutEffect(() => {
-    const onHashChange = (): void => setHash(location.hash);
-    addEventListener('hashchange', onHashChange);
-    return () => removeEventListener('hashchange', onHashChange);
-  }, []);
-  return hash in VIEWS ? hash : '#overview';
 }
 
 /**

@@ -5,7 +5,9 @@ import type { JsonBytes } from '../base/bytes.js';
 import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
 import { escapeBytes, fromJsonBytes, isPlainText, preview, startsWith, toJsonBytes, unescapeBytes } from './bytes.js';
 import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
-import type { Entry } from './entries.js';
+import { type Entry, formatExpiry } from './entries.js';
+import { formatJson } from './format-json.js';
+import { keysLink } from './route.js';
 
 /** A browser takes seconds to lay out longer text. */
 const EDITABLE_LENGTH_MAX = 200_000;
@@ -16,7 +18,7 @@ type ConflictingEntry = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
 interface EditorProps {
   /** Undefined when a new key is being created. */
   readonly entry: Entry | undefined;
-  /** The initial text of the key field for a new key. */
+  /** The prefix that is being listed. It is the initial text of the key field for a new key. */
   readonly prefix: string;
   /** The key prefixes that the user may write. */
   readonly writable: readonly JsonBytes[];
@@ -44,7 +46,7 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
       });
   };
   if (entry && !writable.some((writablePrefix) => startsWith(entry.key, writablePrefix)))
-    return <KeyViewer entry={entry} text={text} onClose={onClose} />;
+    return <KeyViewer entry={entry} prefix={prefix} text={text} onClose={onClose} />;
   const saveLabel = conflict === undefined ? 'Save' : 'Overwrite';
   return (
     <Dialog title={entry ? 'Edit key' : 'New key'} onSubmit={submit} onClose={onClose}>
@@ -60,6 +62,7 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
           {...RAW_INPUT_ATTRIBUTES}
         />
       </label>
+      {entry && <EntryDetails entry={entry} prefix={prefix} />}
       {isEditable ? (
         <ValueFields text={text} hasEscapes={!isPlainText(value)} focusValue={entry !== undefined} />
       ) : (
@@ -104,7 +107,17 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
   );
 }
 
-function KeyViewer({ entry, text, onClose }: { entry: Entry; text: string; onClose: () => void }) {
+function KeyViewer({
+  entry,
+  prefix,
+  text,
+  onClose,
+}: {
+  entry: Entry;
+  prefix: string;
+  text: string;
+  onClose: () => void;
+}) {
   const truncated = text.length > EDITABLE_LENGTH_MAX ? `${text.slice(0, EDITABLE_LENGTH_MAX)}…` : text;
   return (
     <Dialog title="View key" onSubmit={onClose} onClose={onClose}>
@@ -112,6 +125,7 @@ function KeyViewer({ entry, text, onClose }: { entry: Entry; text: string; onClo
         Key
         <input class="data" readOnly value={escapeBytes(entry.key)} />
       </label>
+      <EntryDetails entry={entry} prefix={prefix} />
       <label>
         Value
         <textarea class="data" rows={7} readOnly value={truncated} />
@@ -121,6 +135,32 @@ function KeyViewer({ entry, text, onClose }: { entry: Entry; text: string; onClo
         <button type="submit">Close</button>
       </div>
     </Dialog>
+  );
+}
+
+/** The formatted JSON is only displayed, so that saving never changes the white space of a value. */
+function EntryDetails({ entry, prefix }: { entry: Entry; prefix: string }) {
+  const { key, value } = entry;
+  const json = useMemo(
+    () => (isPlainText(value) && value.length <= EDITABLE_LENGTH_MAX ? formatJson(value) : undefined),
+    [value],
+  );
+  return (
+    <>
+      <p class="row">
+        <span class="muted spacer">Expires: {formatExpiry(entry)}</span>
+        <a href={keysLink(prefix, escapeBytes(key))}>Link to this key</a>
+      </p>
+      {json && (
+        <details open>
+          <summary>Stored JSON, formatted</summary>
+          {/* biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, also by keyboard */}
+          <pre class="data" tabIndex={0}>
+            {json}
+          </pre>
+        </details>
+      )}
+    </>
   );
 }
 

@@ -1,5 +1,6 @@
 // Lists and watches keys. The console keeps only a bounded amount of data, however large or busy the store is.
 import type { JsonBytes } from '../base/bytes.js';
+import { formatDuration } from '../base/format.js';
 import { errorMessage, HttpError, httpStatusOf, poll, readLines, request } from './api.js';
 import { encodeQueryBytes, fromJsonBytes, preview, unescapeBytes } from './bytes.js';
 
@@ -13,6 +14,14 @@ export interface Entry {
   readonly key: JsonBytes;
   readonly value: JsonBytes;
   readonly revision: number;
+  /** When the key expires, by the browser's clock. Undefined if it has no TTL. */
+  readonly expiresAtMs?: number | undefined;
+}
+
+export function formatExpiry({ expiresAtMs }: Entry): string {
+  if (expiresAtMs === undefined) return 'never';
+  const remainingMs = expiresAtMs - Date.now();
+  return remainingMs > 0 ? `in ${formatDuration(remainingMs)}` : 'expired';
 }
 
 export interface Listing {
@@ -22,12 +31,19 @@ export interface Listing {
   readonly isStale: boolean;
 }
 
-/**
- * Returns one page of the keys after `after`. If the cluster is unavailable (HTTP 503 or above), falls back to a stale
- * read.
- */
-export async function listEntries(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
+/** Returns one page of the keys after `after`. */
+export function listEntries(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
   const range = `prefix=${encodeQueryBytes(unescapeBytes(prefix))}${after === undefined ? '' : `&gt=${encodeQueryBytes(fromJsonBytes(after))}`}`;
+  return listRange(range);
+}
+
+export async function getEntry(key: string): Promise<Entry | undefined> {
+  const bound = encodeQueryBytes(unescapeBytes(key));
+  return (await listRange(`gte=${bound}&lte=${bound}`)).entries[0];
+}
+
+/** If the cluster is unavailable (HTTP 503 or above), falls back to a stale read. */
+async function listRange(range: string): Promise<Listing> {
   try {
     return { ...(await scan(`${range}&timeout=2000`)), isStale: false };
   } catch (error) {
@@ -41,9 +57,10 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   let chars = 0;
   for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES_MAX + 1}`))) {
     if (entries.length === PAGE_ENTRIES_MAX || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
-    const entry: Entry | { error: HttpError['body'] } = JSON.parse(line);
+    const entry: (Entry & { ttlMs?: number }) | { error: HttpError['body'] } = JSON.parse(line);
     if ('error' in entry) throw new HttpError(503, entry.error);
-    entries.push({ ...entry, bytes: fromJsonBytes(entry.value).length });
+    const expiresAtMs = entry.ttlMs === undefined ? undefined : Date.now() + entry.ttlMs;
+    entries.push({ ...entry, expiresAtMs, bytes: fromJsonBytes(entry.value).length });
     chars += line.length;
   }
   return { entries, hasMore: false };

@@ -7,7 +7,17 @@ import { errorMessage, httpStatusOf, poll } from './api.js';
 import { escapeBytes, preview } from './bytes.js';
 import { formSubmitHandler, Pager, RAW_INPUT_ATTRIBUTES, TableHead } from './components.js';
 import { KeyEditor } from './editor.js';
-import { type Entry, type Listing, listEntries, type WatchState, watchPrefix } from './entries.js';
+import {
+  type Entry,
+  formatExpiry,
+  getEntry,
+  type Listing,
+  listEntries,
+  type WatchState,
+  watchPrefix,
+} from './entries.js';
+import { PrefixTree } from './prefix-tree.js';
+import { keysLink, type Route, useRoute } from './route.js';
 
 /** The minimum interval between reloads of the list while keys keep changing. */
 const RELOAD_MS = 500;
@@ -30,12 +40,15 @@ export function KeysView({ rights: { admin, read, write } }: { rights: Rights })
 
 /** `readable` and `writable` are the key prefixes for which the user has those permissions. */
 function KeyBrowser({ readable, writable }: { readable: readonly string[]; writable: readonly JsonBytes[] }) {
-  const [position, setPosition] = useState<ListPosition>({ prefix: readable[0] ?? '', pageEndKeys: [] });
+  const route = useRoute();
+  const prefix = route.parameters.get('prefix') ?? readable[0] ?? '';
+  const [position, setPosition] = useState<ListPosition>({ prefix, pageEndKeys: [] });
+  if (position.prefix !== prefix) setPosition({ prefix, pageEndKeys: [] });
+  const [treeVersion, setTreeVersion] = useState(0);
   const [isWatching, setWatching] = useState(false);
   const [watchState, setWatchState] = useState<WatchState>();
-  // Undefined while the editor is closed. Without an `entry`, the editor creates a new key.
-  const [editorState, setEditorState] = useState<{ entry?: Entry }>();
-  const { prefix, pageEndKeys } = position;
+  const editor = useEditor(route, prefix);
+  const { pageEndKeys } = position;
   useLayoutEffect(
     () => (isWatching ? watchPrefix(prefix, setWatchState) : setWatchState(undefined)),
     [isWatching, prefix],
@@ -47,50 +60,30 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
       setPosition({ prefix, pageEndKeys: [...pageEndKeys, listing?.entries.at(-1)?.key ?? ''].slice(0, page) });
   };
   const closeEditor = (): void => {
-    // A late response from this editor must not close one that was opened afterwards.
-    setEditorState((current) => (current === editorState ? undefined : current));
+    editor.close();
+    setTreeVersion((version) => version + 1);
     setPosition((current) => ({ ...current })); // a new object makes the list reload
+  };
+  const showPrefix = (entered: string): void => {
+    location.hash = keysLink(entered);
+    if (entered !== prefix) return;
+    setPosition({ prefix, pageEndKeys: [] });
+    setTreeVersion(treeVersion + 1);
   };
   return (
     <section aria-label="Keys">
       <div class="row title">
         <h1>Keys</h1>
-        {readable[0] !== '' && (
-          <span class="muted">
-            Prefixes you can read:{' '}
-            {readable.map((readablePrefix) => (
-              <span key={readablePrefix}>
-                <code>{readablePrefix}</code>{' '}
-              </span>
-            ))}
-          </span>
-        )}
         {writable.length > 0 && (
-          <button type="button" class="primary" onClick={() => setEditorState({})}>
+          <button type="button" class="primary" onClick={() => editor.open()}>
             New key
           </button>
         )}
       </div>
-      <form
-        class="row search"
-        onSubmit={formSubmitHandler((form) => setPosition({ prefix: String(form.get('prefix')), pageEndKeys: [] }))}
-      >
-        <input
-          name="prefix"
-          class="data"
-          defaultValue={readable[0]}
-          aria-label="Prefix"
-          placeholder="Prefix, such as user:"
-          {...RAW_INPUT_ATTRIBUTES}
-        />
-        <button type="submit">Show</button>
-        <button type="button" aria-pressed={isWatching} onClick={() => setWatching(!isWatching)}>
-          Watch
-        </button>
-      </form>
-      {failure && (
+      <SearchForm prefix={prefix} onShow={showPrefix} isWatching={isWatching} onWatch={setWatching} />
+      {(failure || editor.failure) && (
         <p class="notice warning" role="alert">
-          {failure}
+          {failure || editor.failure}
         </p>
       )}
       {listing?.isStale && (
@@ -99,10 +92,11 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
         </p>
       )}
       <div class="side-by-side">
+        <PrefixTree roots={readable} selected={prefix} version={treeVersion} />
         {!failure && (
           <div class="card" aria-busy={loadedFor !== position}>
             {listing?.entries.length ? (
-              <EntryTable listing={listing} onOpen={(entry) => setEditorState({ entry })} />
+              <EntryTable listing={listing} onOpen={editor.open} />
             ) : (
               <p class="empty">{listing ? 'No keys found.' : 'Loading…'}</p>
             )}
@@ -111,9 +105,82 @@ function KeyBrowser({ readable, writable }: { readable: readonly string[]; writa
         )}
         {watchState && <ChangeList watchState={watchState} />}
       </div>
-      {editorState && <KeyEditor entry={editorState.entry} prefix={prefix} writable={writable} onClose={closeEditor} />}
+      {editor.state && (
+        <KeyEditor
+          key={editor.state}
+          entry={editor.state.entry}
+          prefix={prefix}
+          writable={writable}
+          onClose={closeEditor}
+        />
+      )}
     </section>
   );
+}
+
+interface SearchFormProps {
+  readonly prefix: string;
+  readonly onShow: (prefix: string) => void;
+  readonly isWatching: boolean;
+  readonly onWatch: (isWatching: boolean) => void;
+}
+
+function SearchForm({ prefix, onShow, isWatching, onWatch }: SearchFormProps) {
+  const [text, setText] = useState(prefix);
+  useLayoutEffect(() => setText(prefix), [prefix]);
+  return (
+    <form class="row search" onSubmit={formSubmitHandler(() => onShow(text))}>
+      <input
+        class="data"
+        value={text}
+        onInput={({ currentTarget }) => setText(currentTarget.value)}
+        aria-label="Prefix"
+        placeholder="Prefix, such as user:"
+        {...RAW_INPUT_ATTRIBUTES}
+      />
+      <button type="submit">Show</button>
+      <button type="button" aria-pressed={isWatching} onClick={() => onWatch(!isWatching)}>
+        Watch
+      </button>
+    </form>
+  );
+}
+
+/** Opens the key that the URL names, and keeps the open key in the URL. */
+function useEditor(route: Route, prefix: string) {
+  // Undefined while the editor is closed. Without an `entry`, the editor creates a new key.
+  const [state, setState] = useState<{ entry: Entry | undefined }>();
+  const [failure, setFailure] = useState<string>();
+  // Identifies the latest request to open a key, so that late responses to earlier ones are ignored.
+  const latest = useRef<object | undefined>(undefined);
+  const show = (next: typeof state): void => {
+    latest.current = next;
+    setState(next);
+    setFailure(undefined);
+  };
+  useLayoutEffect(() => {
+    show(undefined);
+    latest.current = route;
+    const key = route.parameters.get('key');
+    if (key)
+      getEntry(key).then(
+        (entry) => latest.current === route && (entry ? show({ entry }) : setFailure('The linked key does not exist.')),
+        (error) => latest.current === route && setFailure(errorMessage(error)),
+      );
+    return () => {
+      latest.current = undefined;
+    };
+  }, [route]);
+  const open = (entry?: Entry): void => {
+    show({ entry });
+    history.replaceState(null, '', keysLink(prefix, entry && escapeBytes(entry.key)));
+  };
+  const close = (): void => {
+    if (latest.current !== state) return;
+    show(undefined);
+    history.replaceState(null, '', keysLink(prefix));
+  };
+  return { state, failure, open, close };
 }
 
 interface ListingState {
@@ -152,7 +219,7 @@ function useListing(position: ListPosition, watchState: WatchState | undefined):
 function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) => void }) {
   return (
     <table class="entries">
-      <TableHead names={['Key', 'Value', 'Size', 'Revision']} />
+      <TableHead names={['Key', 'Value', 'Expires', 'Size', 'Revision']} />
       <tbody>
         {listing.entries.map((entry) => (
           <tr key={escapeBytes(entry.key)}>
@@ -162,6 +229,7 @@ function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Ent
               </button>
             </th>
             <td class="data muted">{preview(entry.value)}</td>
+            <td class={entry.expiresAtMs === undefined ? 'muted' : 'expiry'}>{formatExpiry(entry)}</td>
             <td>{formatBytes(entry.bytes)}</td>
             <td>{entry.revision}</td>
           </tr>

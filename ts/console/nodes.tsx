@@ -7,9 +7,12 @@ import type { ClusterStatus, NodeStatus } from '../proto/status.js';
 import type { FollowerLag } from '../proto/vitals.js';
 import { ActionButton, removeNodeAction, type StartAction, transferLeadershipAction } from './actions.js';
 import { TableHead } from './components.js';
+import type { Usage } from './usage.js';
 
-const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undefined>> = {
+const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus, usage: Usage) => string | undefined>> = {
   Shards: ({ shardReplicas, shardsLed }) => `${shardReplicas}, leads ${shardsLed}`,
+  CPU: ({ id }, { cpuPercent }) => (cpuPercent.get(id) === undefined ? undefined : `${cpuPercent.get(id)}%`),
+  Memory: ({ vitals }) => vitals && formatBytes(vitals.memoryBytes),
   Log: ({ logBytes }) => formatBytes(logBytes),
   Store: ({ storeBytes }) => formatBytes(storeBytes),
   'Disk sync': ({ vitals }) => vitals && formatDuration(vitals.syncMs),
@@ -17,7 +20,15 @@ const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undef
   Version: ({ version }) => version,
 };
 
-export function NodeTable({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
+export function NodeTable({
+  status,
+  usage,
+  startAction,
+}: {
+  status: ClusterStatus;
+  usage: Usage;
+  startAction: StartAction;
+}) {
   const { nodes, learners = [] } = status;
   const { metaGroup } = assessGroups(status);
   // `vitals` are a node's health measurements. Each leader reports there how far its followers lag.
@@ -42,7 +53,7 @@ export function NodeTable({ status, startAction }: { status: ClusterStatus; star
         </td>
         {Object.entries(STAT_COLUMNS).map(([column, format]) => (
           <td key={column} data-name={column}>
-            {reachable && format(node)}
+            {reachable && format(node, usage)}
           </td>
         ))}
         {showActions && (
@@ -62,7 +73,7 @@ export function NodeTable({ status, startAction }: { status: ClusterStatus; star
         <h2>Nodes</h2>
       </div>
       <div class="card">
-        <table>
+        <table class="wide">
           <TableHead
             names={['Node', 'Role', 'Lag', ...Object.keys(STAT_COLUMNS), ...(showActions ? ['Actions'] : [])]}
           />

@@ -17,6 +17,7 @@ import {
 import { preview } from './bytes.js';
 import { Pager, TableHead } from './components.js';
 import { LagBadge } from './nodes.js';
+import type { ShardFigures, Usage } from './usage.js';
 
 const SHARDS_PER_PAGE = 50;
 /** Up to this many nodes, empty placeholders keep each node in the same position in every row. */
@@ -35,7 +36,15 @@ const STATE_BADGES = {
   down: ['no quorum', 'critical'],
 } as const;
 
-export function ShardsView({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
+export function ShardsView({
+  status,
+  usage,
+  startAction,
+}: {
+  status: ClusterStatus;
+  usage: Usage;
+  startAction: StartAction;
+}) {
   const [requestedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
@@ -80,7 +89,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
         </p>
       ))}
       <div class="card">
-        <table>
+        <table class="wide">
           <TableHead
             names={[
               'Shard',
@@ -88,14 +97,23 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
               'Nodes',
               'State',
               'Lag',
-              'Size',
+              'Keys (est.)',
+              'Size (est.)',
+              'Load',
+              'On disk',
               'Split',
               ...(startRowAction ? ['Actions'] : []),
             ]}
           />
           <tbody>
             {listedShards.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
-              <ShardRow key={shard.id} shard={shard} status={status} startAction={startRowAction} />
+              <ShardRow
+                key={shard.id}
+                shard={shard}
+                figures={usage.shards.get(shard.id)}
+                status={status}
+                startAction={startRowAction}
+              />
             ))}
           </tbody>
         </table>
@@ -115,10 +133,12 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
 
 function ShardRow({
   shard,
+  figures,
   status,
   startAction,
 }: {
   shard: GroupHealth;
+  figures: ShardFigures | undefined;
   status: ClusterStatus;
   startAction: StartAction;
 }) {
@@ -155,7 +175,8 @@ function ShardRow({
         )}
       </td>
       <td data-name="Lag">{leader !== null && <LagBadge lags={lags} />}</td>
-      <td data-name="Size">{bytes > 0 && formatBytes(bytes)}</td>
+      <UsageCells figures={figures} />
+      <td data-name="On disk">{bytes > 0 && formatBytes(bytes)}</td>
       <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
       {startAction && (
         <td class="actions">
@@ -165,6 +186,17 @@ function ShardRow({
         </td>
       )}
     </tr>
+  );
+}
+
+function UsageCells({ figures }: { figures: ShardFigures | undefined }) {
+  const bound = figures?.isPartial ? '≥ ' : '';
+  return (
+    <>
+      <td data-name="Keys (est.)">{figures && bound + figures.keys.toLocaleString('en-US')}</td>
+      <td data-name="Size (est.)">{figures && bound + formatBytes(figures.bytes)}</td>
+      <td data-name="Load">{figures?.opsPerSecond !== undefined && `${formatCount(figures.opsPerSecond, 'op')}/s`}</td>
+    </>
   );
 }
 

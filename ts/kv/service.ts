@@ -67,6 +67,7 @@ import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
 import { BlockedRequests } from './locks/blocked-requests.js';
 import { LockQueue } from './locks/lock-queue.js';
+import { measureSpan } from './measure-span.js';
 import type { NodeSettings } from './node-options.js';
 import { type PendingRequest, RequestBudget } from './pending-request.js';
 import { CachedReads } from './reads/cached-reads.js';
@@ -93,6 +94,7 @@ import { ShardSplitMonitor } from './split/shard-monitor.js';
 import { AutoSplitter } from './split/splitter.js';
 import type { Counters, Gauges } from './status/metrics.js';
 import { Readiness } from './status/readiness.js';
+import { ShardUsageMonitor } from './status/shard-usage.js';
 import { type ClusterStatus, type NodeRole, type NodeStatus, roleOf } from './status/status.js';
 import { StatusCollector } from './status/status-collector.js';
 import type { VitalSigns } from './status/vital-signs.js';
@@ -459,8 +461,8 @@ export class KvService implements MultiRaftService {
    * Collects the status of every node over the peer connections. Nodes that do not respond in time are marked
    * unreachable. Never rejects.
    */
-  clusterStatus(timeoutMs?: number): Promise<ClusterStatus> {
-    return this.#statusCollector.clusterStatus(timeoutMs);
+  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<ClusterStatus> {
+    return this.#statusCollector.clusterStatus(timeoutMs, withUsage);
   }
 
   /**
@@ -604,7 +606,7 @@ export class KvService implements MultiRaftService {
     router.register(FRAME.placement, (frame, pending) => this.#placement.handle(frame, pending));
     router.register(FRAME.backup, (frame, pending) => backups.handle(frame, pending));
     router.register(FRAME.compact, (frame, pending) => compactions.handle(frame, pending));
-    router.register(FRAME.status, (_, pending) => this.#statusCollector.handle(pending));
+    router.register(FRAME.status, (frame, pending) => this.#statusCollector.handle(frame, pending));
     router.register(FRAME.shards, (_, pending) =>
       pending.reply(encodeShardMap(shardMap.map, pending.group, pending.requestId)),
     );
@@ -700,7 +702,14 @@ export class KvService implements MultiRaftService {
   }
 
   #createStatusCollector(splitter: AutoSplitter): StatusCollector {
-    const { storage, network, certificates, vitals } = this.#deps;
+    const { storage, network, certificates, vitals, turns, tags } = this.#deps;
+    const usage = new ShardUsageMonitor({
+      shards: this.#shards,
+      shardMap: this.#cluster.shardMap,
+      clock: this.#clock,
+      logger: this.#settings.logger,
+      measureSpan: (group, first) => measureSpan({ turns, tags, stateMachine: storage.stateMachine }, group, first),
+    });
     return new StatusCollector({
       cluster: this.#cluster,
       stateMachine: storage.stateMachine,
@@ -709,6 +718,7 @@ export class KvService implements MultiRaftService {
       client: this.#client,
       certificates,
       vitals,
+      usage,
       hasAuth: this.#settings.users.auth,
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,

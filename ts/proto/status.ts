@@ -10,7 +10,7 @@ import { readJson } from './json-frames.js';
 import { hasFields, isBoolean, isListOf, isNumber, isString } from './json-validators.js';
 import type { BlockedSplit, ShardOrigin, SplitLimits } from './splitting.js';
 import { malformed } from './table-reader.js';
-import type { Vitals } from './vitals.js';
+import type { ShardUsage, Vitals } from './vitals.js';
 
 /**
  * A node's role in the meta group, or the reason why it has none.
@@ -123,6 +123,8 @@ export interface NodeStatus {
   readonly peers?: readonly PeerStatus[];
   /** Health measurements, which `eraft doctor` evaluates. */
   readonly vitals?: Vitals;
+  /** The shards that this node leads, at most 4,096. Present only in the response to `GET /v1/status?usage=true`. */
+  readonly shardUsage?: readonly ShardUsage[];
   /**
    * The offset of the node's clock from that of the node that collected the status, in milliseconds: positive if it is
    * ahead, and negative if it is behind. The real offset is at least this large.

@@ -12,6 +12,20 @@ export interface FollowerLag {
   readonly snapshot: boolean;
 }
 
+/** The contents and load of a shard, as its leader reports them. */
+export interface ShardUsage {
+  /** The id of the shard. */
+  readonly shard: number;
+  /** The number of reads, writes and transaction steps that the replica has received as a leader since it started. */
+  readonly operations: number;
+  /** The number of keys at the last background count. It is an estimate, because writes continue. */
+  readonly keys: number;
+  /** The uncompressed size of those keys and their values, in bytes. */
+  readonly bytes: number;
+  /** True until the first count has finished. `keys` and `bytes` then cover only the part that has been counted. */
+  readonly isPartial: boolean;
+}
+
 /** A node's measurements of itself and its machine. */
 export interface Vitals {
   /** The node's wall clock, as Unix time in milliseconds. */
@@ -20,6 +34,10 @@ export interface Vitals {
   readonly startedMs: number;
   /** The time since the node started, in milliseconds. */
   readonly uptimeMs: number;
+  /** The CPU time that all threads of the node's process have used, in milliseconds. */
+  readonly cpuMs: number;
+  /** The resident memory of the node's process, in bytes. Absent if it is unavailable. */
+  readonly memoryBytes?: number | undefined;
   /** The number of commands that the node has proposed as a leader. */
   readonly writes: number;
   /** The number of keys and scan pages that the node has read. */

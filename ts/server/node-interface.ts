@@ -54,7 +54,8 @@ export interface NodeView {
   status(): NodeStatus;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
-  clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
+  /** `withUsage` adds each node's `shardUsage`, and makes the nodes count keys for the next few seconds. */
+  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<ClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */
   nodeStatuses(): Promise<readonly NodeStatus[]>;
 }

@@ -96,8 +96,8 @@ export interface StateMachine {
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
    * Adds up the sizes of keys and values from `startKey` on, until the total reaches `bytes` or a few milliseconds have
-   * passed. The response under `tag` is the total as a u32, followed by the last key counted. The response is empty if
-   * there are no keys from `startKey` on.
+   * passed. The response under `tag` is the total and the number of keys, each as a u32, followed by the last key
+   * counted. The response is empty if there are no keys from `startKey` on.
    */
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void;
   /**

@@ -1003,8 +1003,8 @@ impl Engine {
     }
 
     /// Adds up the sizes of keys and values from the key `first` on, until the total reaches about
-    /// `bytes`. The response with `tag` holds the total as a u32, and then the last key counted.
-    /// The response is empty if there are no keys from `first` on.
+    /// `bytes`. The response with `tag` holds the total and the number of keys, each as a u32, and
+    /// then the last key counted. The response is empty if there are no keys from `first` on.
     #[napi(catch_unwind)]
     pub fn measure_size(
         &self,

@@ -1,10 +1,6 @@
-import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
-import { EraftError } from '../../base/errors.js';
-import { MiB, UINT32_MAX } from '../../base/limits.js';
-import type { TurnRequests } from '../../multiraft/cluster-view.js';
-import type { RequestTags } from '../../multiraft/request-tags.js';
-import type { StateMachine } from '../../storage/index.js';
+import { MiB } from '../../base/limits.js';
+import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import type { LoadMeter } from './load-meter.js';
 import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
 
@@ -32,10 +28,7 @@ interface SizeIndicators {
   readonly written: number;
 }
 
-interface SizeSplitCheckDeps {
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
-  readonly stateMachine: StateMachine;
+interface SizeSplitCheckDeps extends MeasureSpanDeps {
   readonly clock: Clock;
 }
 
@@ -115,31 +108,13 @@ export class SizeSplitCheck {
     return isOverLimit ? { reason: 'a single value is larger than half of the size limit. Raise the limit' } : null;
   }
 
-  /**
-   * Scans from the key `first` until it has read about `bytes` bytes or a few milliseconds have passed. Returns the
-   * last key and the exact size of that span, or null if no key is left.
-   */
-  #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
-    const { stateMachine, clock, tags, turns } = this.#deps;
+  /** Measures one span, and then sleeps. Returns the span's last key and size, or null if no key is left. */
+  async #measureSpan(first: string, bytes: number): Promise<WeightedKey | null> {
+    const { clock } = this.#deps;
     const startedAt = clock.now();
-    return new Promise((resolve, reject) => {
-      // The tag is a request id: the storage engine's asynchronous response is passed to this callback.
-      const tag = tags.register((status, buffer, start, end) => {
-        if (status !== 0)
-          return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
-        // The response is the size as a u32, followed by the last key.
-        const result = Buffer.from(buffer.subarray(start, end));
-        const span = end === start ? null : { weight: result.readUInt32LE(0), key: toLatin1(result.subarray(4)) };
-        clock.after(Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX), () => resolve(span));
-      });
-      try {
-        stateMachine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
-        // Schedules an iteration of the node's processing loop.
-        turns.requestTurn();
-      } catch (error) {
-        tags.release(tag);
-        throw error;
-      }
-    });
+    const span = await measureSpan(this.#deps, this.#group, first, bytes);
+    const pauseMs = Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX);
+    await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
+    return span === undefined ? null : { key: span.lastKey, weight: span.bytes };
   }
 }

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import { highestLevel } from '../../base/feature-level.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
-import { encodeFrame, FRAME, META_GROUP } from '../../proto/frame.js';
+import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -14,11 +14,14 @@ import type { PeerError } from '../../transport/peer-error.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
+import type { ShardUsageMonitor } from './shard-usage.js';
 import { type ClusterStatus, type NodeStatus, type PeerStatus, roleOf, unreachableNodeStatus } from './status.js';
 import type { VitalSigns } from './vital-signs.js';
 
 const STATUS_TIMEOUT_MS = 1_000;
 const EMPTY_BYTES = new Uint8Array(0);
+/** The body of a status request to a peer is empty, or this one byte if the response should include `shardUsage`. */
+const WITH_USAGE = 1;
 
 interface StatusCollectorDeps {
   readonly cluster: ClusterView;
@@ -28,6 +31,7 @@ interface StatusCollectorDeps {
   readonly client: InternalClient;
   readonly certificates: ReadonlySet<TlsContext>;
   readonly vitals: VitalSigns | undefined;
+  readonly usage: ShardUsageMonitor;
   readonly hasAuth: boolean;
   readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
@@ -40,7 +44,11 @@ export class StatusCollector {
   /** Returns additional status fields, which the server supplies. */
   #extraFields: () => object = () => ({});
   readonly #deps: StatusCollectorDeps;
-  #collectionInFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
+  #collectionInFlight: {
+    readonly deadline: number;
+    readonly withUsage: boolean;
+    readonly result: Promise<ClusterStatus>;
+  } | null = null;
 
   constructor(deps: StatusCollectorDeps) {
     this.#deps = deps;
@@ -51,10 +59,10 @@ export class StatusCollector {
   }
 
   /** A peer or a direct client gets only this node's status. Other clients get the status of all nodes. */
-  handle(pending: PendingRequest): void {
+  handle(frame: Uint8Array, pending: PendingRequest): void {
     const respond = (status: unknown): void =>
       pending.reply(encodeStatusReply(JSON.stringify(status), pending.group, pending.requestId));
-    if (pending.isLeaderOnly) respond(this.detailedStatus());
+    if (pending.isLeaderOnly) respond(this.detailedStatus(frameBody(frame)[0] === WITH_USAGE));
     else void this.clusterStatus(pending.peerTimeoutMs(this.#deps.clock.now())).then(respond);
   }
 
@@ -105,7 +113,7 @@ export class StatusCollector {
    * Returns the local status as it appears in the cluster status. It adds health measurements (`vitals`), the shards
    * that cannot be split, and the cross-shard transactions that are stuck.
    */
-  detailedStatus(): NodeStatus {
+  detailedStatus(withUsage: boolean): NodeStatus {
     const { isStopped } = this.#deps.cluster;
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
@@ -114,17 +122,18 @@ export class StatusCollector {
       ...(blockedSplits.length > 0 && { blockedSplits }),
       ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),
+      ...(withUsage && !isStopped && { shardUsage: this.#deps.usage.report() }),
     };
   }
 
   /**
    * Returns the cluster status. Concurrent callers share one round of requests to the peers, unless that round's
-   * deadline is later than the new caller's.
+   * deadline is later than the new caller's, or only one of them includes `shardUsage`.
    */
-  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS): Promise<ClusterStatus> {
+  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<ClusterStatus> {
     const deadline = this.#deps.clock.now() + timeoutMs;
-    if (this.#collectionInFlight === null || this.#collectionInFlight.deadline > deadline) {
-      const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
+    if (this.#collectionInFlight?.withUsage !== withUsage || this.#collectionInFlight.deadline > deadline) {
+      const collection = { deadline, withUsage, result: this.#collectClusterStatus(timeoutMs, withUsage) };
       this.#collectionInFlight = collection;
       void collection.result.finally(() => {
         if (this.#collectionInFlight === collection) this.#collectionInFlight = null;
@@ -134,16 +143,16 @@ export class StatusCollector {
   }
 
   /** Returns the status of every node, sorted by node id. */
-  async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS): Promise<NodeStatus[]> {
+  async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<NodeStatus[]> {
     const { cluster } = this.#deps;
     const others = cluster.membership.ids.filter((id) => id !== cluster.nodeId);
-    const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));
-    return [this.detailedStatus(), ...replies].sort((a, b) => a.id - b.id);
+    const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs, withUsage)));
+    return [this.detailedStatus(withUsage), ...replies].sort((a, b) => a.id - b.id);
   }
 
-  async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+  async #collectClusterStatus(timeoutMs: number, withUsage: boolean): Promise<ClusterStatus> {
     const { cluster } = this.#deps;
-    const nodes = await this.nodeStatuses(timeoutMs);
+    const nodes = await this.nodeStatuses(timeoutMs, withUsage);
     const { leader } = cluster.metaReplica;
     const { clusterId, conf } = cluster.membership;
     // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
@@ -197,22 +206,23 @@ export class StatusCollector {
    * between the request and the response. Only the amount by which its reading lies outside that interval counts as
    * skew, so network delay causes no false alarm.
    */
-  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<NodeStatus> {
     const { vitals } = this.#deps;
     // The local `vitals.timeMs` is a getter that reads the wall clock on each access.
     const sentAtMs = vitals?.timeMs ?? 0;
-    const status = await this.#fetchStatus(id, timeoutMs);
+    const status = await this.#fetchStatus(id, timeoutMs, withUsage);
     const peerTimeMs = status.vitals?.timeMs;
     if (vitals === undefined || peerTimeMs === undefined) return status;
     return { ...status, clockAheadMs: peerTimeMs - Math.min(Math.max(peerTimeMs, sentAtMs), vitals.timeMs) };
   }
 
-  #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+  #fetchStatus(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<NodeStatus> {
     const { cluster, network } = this.#deps;
     const unreachableStatus = unreachableNodeStatus(id, cluster.clientAddressOf(id), cluster.membership.addressOf(id));
     // The status shows what this node reaches directly, so the request must not go through a relay.
     if (!network.connected(id)) return Promise.resolve(unreachableStatus);
-    const frame = encodeFrame(FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, EMPTY_BYTES);
+    const request = withUsage ? Uint8Array.of(WITH_USAGE) : EMPTY_BYTES;
+    const frame = encodeFrame(FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, request);
     const decode = (body: Uint8Array): NodeStatus => JSON.parse(decodeStatusReply(body)) ?? unreachableStatus;
     return this.#deps.client
       .requestFromPeer(id, frame, FRAME.statusReply, decode, timeoutMs)

@@ -61,10 +61,13 @@ export class VitalSigns {
       syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
     const syncs = syncCount - baseline.syncCount;
     const { bounds, counts } = counters.commitSeconds.snapshot();
+    const { user, system } = process.cpuUsage();
     return {
       timeMs: this.timeMs,
       startedMs: this.#startedUnixMs,
       uptimeMs: Math.round(sample.at - this.#startedAt),
+      cpuMs: Math.round((user + system) / 1000),
+      memoryBytes: residentBytes(),
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
       // A histogram of the write latency, from proposal to response.
@@ -132,6 +135,15 @@ export class VitalSigns {
     ]);
     this.#resourceUsage = { files, disk };
     this.#nextPollAt = this.#deps.clock.now() + RESOURCE_POLL_MS;
+  }
+}
+
+/** Reading the figure needs a file descriptor. A node that has none left must still report its status. */
+function residentBytes(): number | undefined {
+  try {
+    return process.memoryUsage.rss();
+  } catch {
+    return undefined;
   }
 }
 

@@ -394,7 +394,12 @@ function statusPaths(): Paths {
   });
   return {
     '/v1/snapshot': { get: backup, post: snapshot },
-    '/v1/status': { get: operation('status', 'Read the status of the cluster', { returns: json(ref('Status')) }) },
+    '/v1/status': {
+      get: operation('status', 'Read the status of the cluster', {
+        query: { usage: BOOLEAN },
+        returns: json(ref('Status')),
+      }),
+    },
     '/v1/trend': { get: trend },
     '/v1/openapi.json': { get: operation('describeApi', 'Read this description', { returns: json(object({})) }) },
     '/health': { get: health },

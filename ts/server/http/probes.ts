@@ -35,8 +35,8 @@ export function metricsResponse(body: string): HttpResponse {
 }
 
 export async function status({ request }: Exchange, node: NodeView): Promise<HttpResponse> {
-  new Query(request.query, []); // rejects any query parameter
-  return jsonResponse(200, await node.clusterStatus());
+  const withUsage = new Query(request.query, ['usage']).flag('usage');
+  return jsonResponse(200, await node.clusterStatus(/* timeoutMs */ undefined, withUsage));
 }
 
 /**

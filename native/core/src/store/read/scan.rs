@@ -123,9 +123,10 @@ impl Scanner {
     /// `BYTES_MAX`. May read from disk.
     /// RocksDB's own estimate would also count deleted, overwritten and expired rows.
     ///
-    /// Appends to `out` the number of live bytes, as a little-endian u32, and then the last key
-    /// scanned. The caller continues after that key, or splits the shard there once it has counted
-    /// enough bytes. Appends nothing if there are no keys, or if `first` is outside the shard.
+    /// Appends to `out` the numbers of live bytes and live keys, each as a little-endian u32, and
+    /// then the last key scanned. The caller continues after that key, or splits the shard there
+    /// once it has counted enough bytes. Appends nothing if there are no keys, or if `first` is
+    /// outside the shard.
     pub fn measure_live_bytes(
         &self,
         group: u32,
@@ -146,6 +147,7 @@ impl Scanner {
         options.fill_cache(false);
         let mut rows = snapshot.rows(range, options, /* reverse */ false);
         let (mut scanned_bytes, mut live_bytes, mut last_key) = (0, 0, Vec::new());
+        let mut live_keys = 0u32;
         // Expiry is judged by the timestamp of the last applied log entry.
         let now = snapshot.applied().clock();
         for _ in 0..ROWS_MAX {
@@ -156,6 +158,7 @@ impl Scanner {
             key[PREFIX_BYTES..].clone_into(&mut last_key);
             if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
                 live_bytes += last_key.len() + stored.bytes.len();
+                live_keys += 1;
             }
             scanned_bytes += key.len() + raw_value.len();
             if live_bytes >= target_bytes || scanned_bytes >= BYTES_MAX {
@@ -166,6 +169,7 @@ impl Scanner {
         rows.status()?;
         if scanned_bytes > 0 {
             out.extend_from_slice(&(live_bytes as u32).to_le_bytes());
+            out.extend_from_slice(&live_keys.to_le_bytes());
             out.extend_from_slice(&last_key);
         }
         Ok(())

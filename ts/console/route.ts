@@ -1,0 +1,31 @@
+// The console's place is in the URL's fragment, as in `#keys?prefix=user:&key=user:1`, so that it can be shared. Keys
+// and prefixes are escaped as they are displayed (bytes.ts).
+import { useLayoutEffect, useState } from 'preact/hooks';
+
+export interface Route {
+  /** Such as `#keys`. */
+  readonly view: string;
+  readonly parameters: URLSearchParams;
+}
+
+/** Returns a new object after each navigation. */
+export function useRoute(): Route {
+  const [route, setRoute] = useState(currentRoute);
+  useLayoutEffect(() => {
+    const onHashChange = (): void => setRoute(currentRoute());
+    addEventListener('hashchange', onHashChange);
+    return () => removeEventListener('hashchange', onHashChange);
+  }, []);
+  return route;
+}
+
+function currentRoute(): Route {
+  const [view = ''] = location.hash.split('?');
+  return { view, parameters: new URLSearchParams(location.hash.slice(view.length)) };
+}
+
+/** Returns a link that lists the keys with `prefix`, and opens `key`. */
+export function keysLink(prefix: string, key?: string): string {
+  const query = String(new URLSearchParams(key === undefined ? { prefix } : { prefix, key }));
+  return `#keys?${query.replace(/%2F|%3A/g, decodeURIComponent)}`;
+}
