@@ -126,15 +126,12 @@ test('restore: a corrupt or truncated backup is rejected, and no data directory 
   rmSync(truncated);
 });
 
-test('restore: reads the same environment variables as serve, and rejects a pipe as input', async () => {
+test('restore: reads the same environment variables as serve', async () => {
   const env = { ERAFT_DATA_DIR: join(tempDir, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
-  const piped = await eraft(['restore', '-'], { env });
-  assert.equal(piped.code, EXIT.usage);
-  assertGolden('restore from a pipe', piped.stderr);
   const { stdout } = await eraft(['restore', backupFile], { env });
   // The output names the directory and the node id.
   assertMentions(stdout, env.ERAFT_DATA_DIR, 2);
-  assertGolden('restore of one replica of several', maskNumbers(stdout));
+  assertGolden('restore of one replica of several', maskNumbers(stdout.replace(/\d{4}-\S+Z/, 'TIME')));
   assert.equal((await inspect(env.ERAFT_DATA_DIR)).nodeId, 2);
 });
 

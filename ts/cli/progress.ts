@@ -13,6 +13,7 @@ import { type Io, write } from './io.js';
 export const CLUSTER_CHANGE_TIMEOUT_MS = 60_000;
 
 const POLL_INTERVAL_MS = 500;
+const STATUS_LOG_INTERVAL_MS = 10_000;
 const WAITING_NOTICE_AFTER_MS = 3_000;
 const WAITING_NOTICE =
   'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
@@ -62,6 +63,19 @@ async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promis
   } finally {
     finished = true;
     clearTimeout(timer);
+    if (stderr.isTTY === true) stderr.write(CLEAR_LINE);
+  }
+}
+
+/** Shows `describe()` until `work` settles: on one live line of a terminal, and otherwise on a new line now and then. */
+export async function withStatusLine<R>({ stderr }: Io, describe: () => string, work: Promise<R>): Promise<R> {
+  const refresh = () => stderr.write(CLEAR_LINE + `eraft: ${describe()}`.slice(0, (stderr.columns || 80) - 1));
+  const append = () => stderr.write(`eraft: ${describe()}\n`);
+  const timer = stderr.isTTY ? setInterval(refresh, POLL_INTERVAL_MS) : setInterval(append, STATUS_LOG_INTERVAL_MS);
+  try {
+    return await work;
+  } finally {
+    clearInterval(timer);
     if (stderr.isTTY === true) stderr.write(CLEAR_LINE);
   }
 }

@@ -197,10 +197,22 @@ export interface RangeFlags {
   readonly hexKey?: boolean;
 }
 
-function rejectRepetition(value: string, previous: string | undefined): string {
+export function rejectRepetition(value: string, previous: string | undefined): string {
   if (previous !== undefined)
     throw new InvalidArgumentError('A command takes one range, so give this option only once.');
   return value;
+}
+
+/**
+ * Checks a bound of the keys that a command changes. An unset shell variable makes a bound empty if it is quoted, and
+ * makes the next option the bound if it is not.
+ *
+ * @throws UsageError
+ */
+export function rejectUnsetBound(flag: string, value: string, verb: string): void {
+  if (value === '') throw invalidValue(flag, value, 'it is empty', `specify a bound, or --all to ${verb} every key`);
+  if (value.startsWith('--'))
+    throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
 }
 
 export function addRangeFlags(command: Command): Command {

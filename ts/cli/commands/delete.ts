@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
+import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import {
   addClientFlags,
@@ -11,6 +11,7 @@ import {
   keyFromArgument,
   type RangeFlags,
   rangeFromOptions,
+  rejectUnsetBound,
   resolveEndpoints,
   withClient,
 } from './client-options.js';
@@ -37,12 +38,7 @@ function validateSelection(key: string | undefined, flags: DeleteFlags): void {
       'specify a key, a range (--prefix, --from, --to), or --all',
     );
   }
-  // An unset shell variable makes a bound empty if it is quoted, and makes the next option the bound if it is not.
-  for (const [flag, value] of bounds) {
-    if (value === '') throw invalidValue(flag, value, 'it is empty', 'specify a bound, or --all to delete every key');
-    if (value.startsWith('--'))
-      throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
-  }
+  for (const [flag, value] of bounds) rejectUnsetBound(flag, value, 'delete');
 }
 
 /** Asks a question on the terminal. Any answer but yes declines, and so does the end of the input. */

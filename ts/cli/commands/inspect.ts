@@ -74,11 +74,16 @@ function formatBackup({ snapshots, missingRanges }: InspectedBackup): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
   const header = formatFields([
     ['backup', `${formatCount(count, 'shard')}, ${formatCount(bytes, 'byte')}`],
+    ...createdFields(snapshots[0]),
     ['keys', keys],
     ['revision', revision],
     ...incompleteFields(missingRanges),
   ]);
   return `${header}${snapshots.map((snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`).join('')}`;
+}
+
+function createdFields(snapshot: InspectedSnapshot | undefined): Field[] {
+  return snapshot?.createdAtMs === undefined ? [] : [['created', new Date(snapshot.createdAtMs).toISOString()]];
 }
 
 /** @param missingRanges - A description of the key ranges that the file lacks. Empty if it is complete. */
@@ -157,7 +162,11 @@ function coverageFields(path: string, missingRanges = ''): Field[] {
 /** Formats the result as text. `--json` prints more fields. */
 function formatInspected(result: InspectionResult, path: string): string {
   if (result.kind === 'snapshot')
-    return formatFields([...snapshotFields(result), ...coverageFields(path, result.missingRanges)]);
+    return formatFields([
+      ...snapshotFields(result),
+      ...createdFields(result),
+      ...coverageFields(path, result.missingRanges),
+    ]);
   if (result.kind === 'backup') return formatBackup(result);
   if (result.kind === 'log') return formatLog(result, '');
   const header = formatFields([

@@ -1,0 +1,158 @@
+// Copies a key range from a restored backup into a running cluster. It scans both in key order and writes only the
+// differences, so its memory is bounded, and running it again resumes it.
+//
+// SAFETY: a restore never breaks a lock, and never overwrites a write that it has not seen.
+// Claim:   every key that is overwritten or deleted still has the revision that the scan returned, and is not a lock.
+// Why:     the scan omits locks, and each write is conditional on the scanned revision, or on the key being absent.
+//          Acquiring a lock gives its key a new revision.
+// Tested:  test/cli/restore-prefix.test.ts
+import { type Bytes, compareBytes } from '../../base/bytes.js';
+import type { KeyValue } from '../../client/key-value.js';
+
+export interface RangeRestoreOptions {
+  /** Empty selects all keys. */
+  readonly prefix: Bytes;
+  /** Also deletes the keys that the backup does not have. */
+  readonly replace: boolean;
+  readonly dryRun: boolean;
+  /** A monotonic clock. */
+  readonly nowMs: () => number;
+}
+
+/**
+ * Numbers of keys. `kept` are those that only the cluster has, in a merge. `locked` were not restored because they are
+ * held locks in the cluster, and `conflicts` because another client wrote them during the restore.
+ */
+export type RestoreCounts = Record<
+  'created' | 'overwritten' | 'deleted' | 'unchanged' | 'kept' | 'locked' | 'conflicts',
+  number
+>;
+
+interface Row {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly revision: number;
+  /** The expiry time on the clock `nowMs`. */
+  readonly deadlineMs: number | undefined;
+}
+
+/** A key with its rows in the backup and in the cluster. At least one of them exists. */
+interface Pair {
+  readonly key: Uint8Array;
+  readonly saved: Row | undefined;
+  readonly live: Row | undefined;
+}
+
+/** The limits on the pairs that are processed together. */
+const BATCH_KEYS_MAX = 4_096;
+const BATCH_BYTES_MAX = 4 * 1024 * 1024;
+
+/** Deadlines this close are equal. Each is derived from a remaining TTL, so it includes the latency of a request. */
+const DEADLINE_TOLERANCE_MS = 2_000;
+
+export class RangeRestore {
+  /** The progress so far. */
+  readonly counts: RestoreCounts = {
+    created: 0,
+    overwritten: 0,
+    deleted: 0,
+    unchanged: 0,
+    kept: 0,
+    locked: 0,
+    conflicts: 0,
+  };
+  readonly #backup: KeyValue;
+  readonly #cluster: KeyValue;
+  readonly #options: RangeRestoreOptions;
+
+  constructor(backup: KeyValue, cluster: KeyValue, options: RangeRestoreOptions) {
+    this.#backup = backup;
+    this.#cluster = cluster;
+    this.#options = options;
+  }
+
+  async run(): Promise<void> {
+    let batch: Pair[] = [];
+    let bytes = 0;
+    for await (const pair of joinByKey(this.#scan(this.#backup), this.#scan(this.#cluster))) {
+      batch.push(pair);
+      bytes += pair.key.length + (pair.saved?.value.length ?? 0) + (pair.live?.value.length ?? 0);
+      if (batch.length < BATCH_KEYS_MAX && bytes < BATCH_BYTES_MAX) continue;
+      await this.#restoreBatch(batch);
+      [batch, bytes] = [[], 0];
+    }
+    await this.#restoreBatch(batch);
+  }
+
+  async *#scan(store: KeyValue): AsyncGenerator<Row, undefined> {
+    const { prefix, nowMs } = this.#options;
+    for await (const page of store.scan({ prefix, skipLocks: true }).pages()) {
+      const readAtMs = nowMs();
+      for (const { key, value, revision, ttlMs } of page)
+        yield { key, value, revision, deadlineMs: ttlMs === undefined ? undefined : readAtMs + ttlMs };
+    }
+  }
+
+  async #restoreBatch(batch: readonly Pair[]): Promise<void> {
+    const refusedKeys: Uint8Array[] = [];
+    const apply = async (pair: Pair, outcome: keyof RestoreCounts): Promise<void> => {
+      if (await this.#write(pair)) this.counts[outcome]++;
+      else refusedKeys.push(pair.key);
+    };
+    const writes: Promise<void>[] = [];
+    for (const pair of batch) {
+      const outcome = plannedOutcome(pair, this.#options.replace);
+      if (outcome === 'unchanged' || outcome === 'kept') this.counts[outcome]++;
+      else writes.push(apply(pair, outcome));
+    }
+    // Wait for all writes, so that the counts are complete if one fails.
+    for (const result of await Promise.allSettled(writes)) if (result.status === 'rejected') throw result.reason;
+    for (const key of refusedKeys) this.counts[(await this.#isLock(key)) ? 'locked' : 'conflicts']++;
+  }
+
+  /** Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed. */
+  async #write({ key, saved, live }: Pair): Promise<boolean> {
+    if (this.#options.dryRun) return live !== undefined || !(await this.#cluster.has(key));
+    const condition = { key, revision: live?.revision ?? 0 };
+    if (saved === undefined) {
+      const result = await this.#cluster.transact([{ delete: key }], { when: [condition] });
+      return result.ok || result.failed[0]?.current === undefined;
+    }
+    const { value, deadlineMs } = saved;
+    const ttlMs = deadlineMs === undefined ? undefined : Math.max(1, Math.ceil(deadlineMs - this.#options.nowMs()));
+    return (await this.#cluster.compareAndSwap(condition, value, { ttlMs })).ok;
+  }
+
+  async #isLock(key: Uint8Array): Promise<boolean> {
+    const { entries } = await this.#cluster.scan({ gte: key, lte: key, keysOnly: true, skipLocks: true }).page();
+    return entries.length === 0 && (await this.#cluster.has(key));
+  }
+}
+
+function plannedOutcome({ saved, live }: Pair, replace: boolean): keyof RestoreCounts {
+  if (saved === undefined) return replace ? 'deleted' : 'kept';
+  if (live === undefined) return 'created';
+  const hasSameDeadline =
+    saved.deadlineMs === undefined || live.deadlineMs === undefined
+      ? saved.deadlineMs === live.deadlineMs
+      : Math.abs(saved.deadlineMs - live.deadlineMs) <= DEADLINE_TOLERANCE_MS;
+  return hasSameDeadline && Buffer.compare(saved.value, live.value) === 0 ? 'unchanged' : 'overwritten';
+}
+
+/** A full outer merge join of two sequences in key order. */
+async function* joinByKey(
+  savedRows: AsyncIterator<Row, undefined>,
+  liveRows: AsyncIterator<Row, undefined>,
+): AsyncGenerator<Pair> {
+  let saved = (await savedRows.next()).value;
+  let live = (await liveRows.next()).value;
+  for (;;) {
+    const order = saved === undefined || live === undefined ? 0 : compareBytes(saved.key, live.key);
+    const rows = { saved: order <= 0 ? saved : undefined, live: order >= 0 ? live : undefined };
+    const key = (rows.saved ?? rows.live)?.key;
+    if (key === undefined) return;
+    yield { key, ...rows };
+    if (rows.saved !== undefined) saved = (await savedRows.next()).value;
+    if (rows.live !== undefined) live = (await liveRows.next()).value;
+  }
+}

@@ -1,0 +1,44 @@
+// A private directory for a command's temporary files, which is removed even if a signal stops the command.
+import { mkdtempSync, renameSync, rmSync } from 'node:fs';
+import { constants, tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { stopSignals } from './signals.js';
+
+export class TemporaryDirectory {
+  #path: string | undefined;
+
+  /** Creates the directory on first use, under TMPDIR. Only the current user can access it. */
+  path(): string {
+    if (this.#path === undefined) {
+      for (const signal of stopSignals()) process.on(signal, this.#onSignal);
+      process.on('exit', this.remove);
+      this.#path = mkdtempSync(join(resolve(tmpdir()), 'eraft-'));
+    }
+    return this.#path;
+  }
+
+  readonly remove = (): void => {
+    if (this.#path !== undefined) removeWhileInUse(this.#path);
+    this.#path = undefined;
+    for (const signal of stopSignals()) process.off(signal, this.#onSignal);
+    process.off('exit', this.remove);
+  };
+
+  readonly #onSignal = (signal: NodeJS.Signals): void => {
+    this.remove();
+    // Unlike process.exit, the signal does not wait for native threads. It has no effect on process 1 of a container.
+    process.kill(process.pid, signal);
+    process.exit(128 + constants.signals[signal]);
+  };
+}
+
+/** Renames the directory first, so that threads of the storage engine cannot add files while it is being removed. */
+function removeWhileInUse(path: string): void {
+  const renamed = `${path}.removed`;
+  try {
+    renameSync(path, renamed);
+  } catch {
+    // The directory is already gone, or the disk is full. It is removed under its own name below.
+  }
+  for (const each of [renamed, path]) rmSync(each, { recursive: true, force: true, maxRetries: 3 });
+}
