@@ -21,6 +21,7 @@ const GROUPS = {
   quick: [
     ...['scenarios', 'kv', 'simulation/first-seeds', 'fuzz', 'client', 'placement', 'raft', 'simulation'],
     ...['multiraft', 'proto', 'transport', 'base', 'checks', 'mutants', 'state-machine/snapshots'],
+    'backup/catalog',
   ],
   sim: [
     ...[
@@ -53,7 +54,7 @@ const GROUPS = {
   integration: [
     ...['cli', 'state-machine', 'auth', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/node'],
     ...['client/client', 'client/process', 'client/failover', 'client/web-socket', 'client/web-socket-hostile'],
-    ...['transport/untrusted-peers', 'transport/tcp-network'],
+    ...['transport/untrusted-peers', 'transport/tcp-network', 'backup/targets'],
   ],
   e2e: [
     ...['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'server/schemathesis', 'doctor', 'monitoring'],
@@ -66,6 +67,7 @@ const GROUPS = {
  * PATH.
  */
 const REQUIREMENTS = {
+  'backup/targets': ['rclone'],
   bench: ['Linux'],
   'checks/workflows': ['actionlint'],
   'cli/error-advice': ['Linux', 'gcc'],

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { type FileHandle, mkdir, open, opendir, rename, rm, stat, statfs } from 'node:fs/promises';
+import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { EraftError } from '../base/errors.js';
 import { formatBytes } from '../base/format.js';
@@ -12,6 +12,7 @@ const PARTIAL_PREFIX = '.eraft-partial.';
 const ABANDONED_AFTER_MS = 15 * 60_000;
 /** Small flushes keep the WAL's fsync from waiting behind a whole backup, if both share a disk. */
 const SYNC_INTERVAL_BYTES = 8 * 2 ** 20;
+const CONCURRENT_STATS = 64;
 
 /** The space that backups leave free: a tenth of the file system, at least 256 MiB and at most 2 GiB. */
 function defaultReserveBytes(totalBytes: number): number {
@@ -79,11 +80,15 @@ export class DirectoryTarget implements BackupTarget {
 
   async *#files(prefix: string, signal?: AbortSignal): AsyncGenerator<StoredObject & { modifiedMs: number }> {
     try {
-      for await (const { name } of (await opendir(this.location).catch(ignoreMissing)) ?? []) {
+      const names =
+        (await readdir(this.location).catch(ignoreMissing))?.filter((name) => name.startsWith(prefix)) ?? [];
+      for (let start = 0; start < names.length; start += CONCURRENT_STATS) {
         throwIfAborted(signal);
-        if (!name.startsWith(prefix)) continue;
-        const stats = await stat(join(this.location, name)).catch(ignoreMissing);
-        if (stats?.isFile()) yield { name, bytes: stats.size, modifiedMs: stats.mtimeMs };
+        const batch = names.slice(start, start + CONCURRENT_STATS).map(async (name) => {
+          const stats = await stat(join(this.location, name)).catch(ignoreMissing);
+          return stats?.isFile() ? [{ name, bytes: stats.size, modifiedMs: stats.mtimeMs }] : [];
+        });
+        yield* (await Promise.all(batch)).flat();
       }
     } catch (error) {
       throw toFileError(`list ${this.location}`, error);

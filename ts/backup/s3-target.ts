@@ -165,6 +165,8 @@ function loadSdk(): typeof import('@aws-sdk/client-s3') {
 }
 
 function createClient({ endpoint, region }: S3Location): S3 {
+  // The warning is about later versions of the SDK. eraft ships this one with its dependencies (`bundleDependencies`).
+  process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED ??= 'true';
   const client = new (loadSdk().S3)({
     ...(endpoint === undefined ? { followRegionRedirects: true } : { endpoint, forcePathStyle: true }),
     region: region ?? (process.env.AWS_REGION || 'us-east-1'),
@@ -196,19 +198,24 @@ async function* splitIntoParts(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<{ Body: Uint8Array; isLast: boolean }> {
   let index = 0;
-  let buffer = Buffer.allocUnsafe(partBytes(index));
+  let buffer = Buffer.alloc(0);
   let length = 0;
   for await (let chunk of bytes) {
     throwIfAborted(signal);
-    while (length + chunk.length > buffer.length) {
-      buffer.set(chunk.subarray(0, buffer.length - length), length);
-      chunk = chunk.subarray(buffer.length - length);
-      yield { Body: buffer, isLast: false };
-      if (partBytes(++index) > buffer.length) buffer = Buffer.allocUnsafe(partBytes(index));
-      length = 0;
+    while (chunk.length > 0) {
+      if (length === partBytes(index)) {
+        yield { Body: buffer, isLast: false };
+        index++;
+        length = 0;
+      }
+      // The buffer grows on demand, because most incremental backups are far smaller than a part.
+      if (length === buffer.length)
+        buffer = Buffer.concat([buffer], Math.min(2 * (length + chunk.length), partBytes(index)));
+      const count = Math.min(chunk.length, buffer.length - length);
+      buffer.set(chunk.subarray(0, count), length);
+      chunk = chunk.subarray(count);
+      length += count;
     }
-    buffer.set(chunk, length);
-    length += chunk.length;
   }
   yield { Body: buffer.subarray(0, length), isLast: true };
 }

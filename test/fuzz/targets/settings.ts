@@ -1,9 +1,12 @@
-// Fuzz targets for operator input: addresses and option values.
+// Fuzz targets for operator input: addresses, option values, and the files in a backup location.
 import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
+import { parseBackupLocation } from '../../../ts/backup/location.js';
+import { decodeFile, decodePositions, encodeObject, parseObjectName } from '../../../ts/backup/object-format.js';
 import { bytes, integer, labels, type OptionType, peers } from '../../../ts/cli/config/option-types.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/transport/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
-import { type Decoder, decoder, hasErrorCode, type Target } from '../decoder.js';
+import { type Decoder, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 
 /**
@@ -19,7 +22,39 @@ function optionDecoder(optionType: OptionType, ...samples: string[]): Decoder {
   });
 }
 
+async function* streamOf(chunks: readonly Buffer[]): AsyncGenerator<Buffer> {
+  yield* chunks;
+}
+
+/** Reads a backup object. A wrong final checksum is part of the result, so that mutated contents are accepted. */
+async function readBackupObject(chunks: readonly Buffer[]): Promise<unknown> {
+  const positions = await decodePositions('name', streamOf(chunks));
+  const file: Uint8Array[] = [];
+  try {
+    for await (const chunk of decodeFile('name', streamOf(chunks))) file.push(chunk);
+    return { positions, file: Buffer.concat(file) };
+  } catch (error) {
+    if (!hasErrorCode('ERAFT_DATA_DAMAGED')(error)) throw error;
+    return { positions };
+  }
+}
+
 export const SETTINGS: Target = {
+  'backup-location': decoder({
+    samples: ['/var/backups', 's3://bucket/a/b?endpoint=http://host:1&region=eu-1'],
+    decode: (text) => parseBackupLocation(textOf(text)),
+    isExpectedError: hasErrorCode('ERAFT_CONFIG'),
+  }),
+  'backup-object-name': decoder({
+    samples: [`eraft.000000000001.1000.1001.${'c'.repeat(64)}.0123456789abcdef.full`],
+    decode: (text) => parseObjectName({ name: textOf(text), bytes: 0 }),
+    check: ({ name }) => assert.ok(!name.includes('/')),
+  }),
+  'backup-object': decoder({
+    samples: [await buffer(encodeObject('name', 'positions', streamOf([Buffer.alloc(20)])))],
+    ...streamDecoder(readBackupObject),
+    isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
+  }),
   address: decoder({
     samples: ['example.org:2470', '[::1]:0'],
     decode: (text) => parseHostPort(textOf(text)),
