@@ -9,6 +9,7 @@ import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
+import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
 import { backupTotals } from './inspect.js';
 
@@ -91,7 +92,7 @@ export function addBackupCommands(program: Command, io: Io, run: (action: Comman
   addClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
     .option('--json', 'print JSON')
     .action((flags: ClientFlags) => run(() => snapshot(flags, io)));
-  addClientFlags(
+  const command = addClientFlags(
     program
       .command('backup')
       .argument('<file>', "the output file, or '-' for standard output")
@@ -103,4 +104,5 @@ export function addBackupCommands(program: Command, io: Io, run: (action: Comman
       '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.',
     )
     .action((file: string, flags: BackupFlags) => run(() => backup(file, flags, io)));
+  addBackupCatalogCommands(command, io, run);
 }
