@@ -82,6 +82,35 @@ groups:
           remedy: >-
             Run `eraft check`. It names the replicas that cannot be compared: start their nodes, or remove them.
 
+      - alert: EraftBackupFailing
+        expr: eraft_backup_failing == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot make backups."
+          remedy: >-
+            Run `eraft doctor`. It shows the error of the target, or the shard that prevents restore points.
+
+      - alert: EraftBackupStale
+        expr: >-
+          time() - max by (job) (eraft_backup_newest_point_timestamp_seconds) > 120
+          and max by (job) (eraft_backup_enabled) == 1
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "Recent writes are in no backup."
+          remedy: >-
+            Run `eraft backup status`. If it shows no failure, an upload is still running: check the bandwidth to the
+            target.
+
+      - alert: EraftBackupGap
+        expr: time() - max by (job) (eraft_backup_gap_end_timestamp_seconds > 0) < 6 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups have resumed, but a recent period cannot be restored."
+          remedy: >-
+            Run `eraft backup status` to see the period. Look for an outage of the target at that time.
+
       - alert: EraftPeerUnreachable
         expr: eraft_peer_connected == 0
         for: 5m

@@ -158,6 +158,11 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['ok', diagnoseConsistency({ checkedAtMs: null, ageMs: null })],
   ['ok', diagnoseConsistency({ ageMs: 2_000, intervalMs: 0 })],
+  ['ok', diagnoseBackup({ ageMs: 50_000 })],
+  ['warning backup-failing', diagnoseBackup({ problem: 'no', blockedShard: 2, ageMs: 200_000 })],
+  ['warning backup-stale', diagnoseBackup({ ageMs: 200_000 })],
+  ['warning backup-target-unusable', diagnoseBackup({}, { backupTargetProblem: 'no' })],
+  ['ok backup-gap', diagnoseBackup({ gaps: [{ fromMs: 1, toMs: 2 }] })],
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
   ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
   ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],
@@ -167,6 +172,11 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     diagnoseWith(tls(10), tls(300, { problem: 'no' })),
   ],
 ];
+
+function diagnoseBackup(fields: object, node = {}) {
+  const backup = { target: '/backups', fullEveryMs: 1_000, retentionMs: 1_000, ranges: [], gaps: [], ...fields };
+  return diagnose({ ...clusterStatus(node), backup });
+}
 
 for (const [expected, { state, findings }] of CASES) {
   test(`the diagnosis of the matching status is "${expected}"`, () => {

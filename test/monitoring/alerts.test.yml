@@ -380,3 +380,50 @@ tests:
       - expr: count by (job) (ALERTS{alertname="EraftConsistencyCheckOverdue", alertstate="firing"})
         eval_time: 14h
         exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+
+  - name: "EraftBackupFailing: ignores a short outage"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_backup_failing{job="bad", instance="a"}', values: "1x9" }
+      - { series: 'eraft_backup_failing{job="good", instance="a"}', values: "0 0 1 1 0" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="EraftBackupFailing", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="EraftBackupFailing", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+
+  - name: "EraftBackupStale: ignores followers, and clusters without backup"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_backup_newest_point_timestamp_seconds{job="bad", instance="a"}', values: "60x20" }
+      - { series: 'eraft_backup_enabled{job="bad", instance="a"}', values: "1x20" }
+      - { series: 'eraft_backup_newest_point_timestamp_seconds{job="good", instance="a"}', values: "0+60x20" }
+      - { series: 'eraft_backup_newest_point_timestamp_seconds{job="good", instance="b"}', values: "0x20" }
+      - { series: 'eraft_backup_enabled{job="good", instance="a"}', values: "1x20" }
+      - { series: 'eraft_backup_newest_point_timestamp_seconds{job="off", instance="a"}', values: "0x20" }
+      - { series: 'eraft_backup_enabled{job="off", instance="a"}', values: "0x20" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="EraftBackupStale", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="EraftBackupStale", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+
+  - name: "EraftBackupGap: fires for six hours after a gap"
+    interval: 1m
+    input_series:
+      - { series: 'eraft_backup_gap_end_timestamp_seconds{job="bad", instance="a"}', values: "0x4 300x420" }
+      - { series: 'eraft_backup_gap_end_timestamp_seconds{job="good", instance="a"}', values: "0x420" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="EraftBackupGap", alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="EraftBackupGap", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{job="bad"}', value: 1 }]
+      - expr: count by (job) (ALERTS{alertname="EraftBackupGap", alertstate="firing"})
+        eval_time: 7h
+        exp_samples: []

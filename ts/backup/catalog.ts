@@ -13,8 +13,9 @@ import {
   parseObjectName,
   type RestorePoint,
 } from './object-format.js';
+import { OWNER_PREFIX, writeOwnerMarker } from './owner-marker.js';
 import { type Chain, PointIndex, type TimeRange } from './point-index.js';
-import { type BackupTarget, NAME_PREFIX } from './target.js';
+import type { BackupTarget } from './target.js';
 
 export type { Chain, RestorePoint, TimeRange };
 
@@ -30,7 +31,6 @@ export interface CatalogOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const OWNER_PREFIX = `${NAME_PREFIX}owner.`;
 const CONCURRENT_DOWNLOADS = 8;
 
 const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
@@ -283,7 +283,7 @@ export class Catalog {
     const { clusterId } = this.#requireWriter();
     let rival = claimants.find((id) => id !== clusterId);
     if (rival === undefined) {
-      await this.#target.put(OWNER_PREFIX + clusterId, [Buffer.from(`${clusterId}\n`)], this.#signal);
+      await writeOwnerMarker(this.#target, clusterId, this.#signal);
       rival = (await this.#refresh()).find((id) => id !== clusterId);
       if (rival === undefined) return;
       if (!claimants.includes(clusterId)) await this.#target.delete(OWNER_PREFIX + clusterId, this.#signal);

@@ -7,6 +7,7 @@
 // Start reading here, then groups.ts.
 import type { ClusterStatus } from '../proto/status.js';
 import { checkAddresses } from './addresses.js';
+import { checkBackup } from './backup.js';
 import { checkCertificates } from './certificates.js';
 import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
@@ -57,7 +58,8 @@ export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): 
   const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) =>
     vitals === undefined ? [] : [{ ...node, vitals }],
   );
-  const results = Object.entries(CHECKS).map(([name, check]) =>
+  const checks = status.backup === undefined ? CHECKS : { ...CHECKS, backup: checkBackup };
+  const results = Object.entries(checks).map(([name, check]) =>
     runCheck(name, check, { status, probes, reachableNodes, nodesWithVitals }),
   );
   const findings = results.flatMap(({ checkFindings }) => checkFindings).sort(bySeverity);

@@ -251,6 +251,7 @@ export class KvNode {
         (replica) => replica.groupId !== META_GROUP && replica.appliedIndex > 0 && replica.leader === 0,
       ).length,
       consistency: cluster.consistency,
+      backup: this.service.backupStatus,
       logBytes,
       storeBytes,
       queuedBytes,

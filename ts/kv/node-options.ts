@@ -1,6 +1,8 @@
 // The options of a node, their validation, and the settings derived from them.
 import type { EventEmitter } from 'node:events';
 import { inspect } from 'node:util';
+import { openBackupTarget } from '../backup/location.js';
+import type { BackupTarget } from '../backup/target.js';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import type { CpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
@@ -59,6 +61,7 @@ export interface Environment {
   readonly cpu: CpuMonitor | undefined;
   readonly openStorage: (options: StorageOptions) => Promise<Storage>;
   readonly network: (id: ReplicaId) => Network;
+  readonly openBackupTarget: (location: string) => BackupTarget;
   readonly build: Build;
 }
 
@@ -158,6 +161,7 @@ export interface NodeSettings {
   readonly unixMs: () => number;
   readonly random: Random;
   readonly network: (id: ReplicaId) => Network;
+  readonly openBackupTarget: (location: string) => BackupTarget;
   readonly build: Build;
   readonly logger: Logger;
   readonly tuning: StorageTuning;
@@ -299,6 +303,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     random,
     network,
     build,
+openBackupTarget: options.environment?.openBackupTarget ?? openBackupTarget,
     users: resolveUserOptions(options),
     logger: tcpOptions.logger,
     tuning: { ...STORAGE_DEFAULTS, ...withoutUndefined(options.storage ?? {}) },

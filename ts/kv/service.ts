@@ -37,6 +37,7 @@ import type { LocalReplicas, ReplicaHandle, ReplicaListener } from '../multiraft
 import type { RequestTags } from '../multiraft/request-tags.js';
 import type { ShardMapCache } from '../placement/shard-map-cache.js';
 import { decodeConsistencyRequest, encodeConsistencyReply } from '../proto/consistency.js';
+import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { LoadReport } from '../proto/control-messages.js';
 import { FRAME, frameBody, META_GROUP } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
@@ -57,6 +58,7 @@ import { UserStore } from './auth/user-store.js';
 import { BackupHandler } from './backup/backup-handler.js';
 import { BackupSource } from './backup/backup-source.js';
 import { CompactionHandler } from './backup/compaction-handler.js';
+import { ContinuousBackup } from './backup/continuous-backup.js';
 import type { SnapshotHandler } from './backup/snapshot-handler.js';
 import { clusterKindOf } from './bootstrap-id.js';
 import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
@@ -168,6 +170,7 @@ export class KvService implements MultiRaftService {
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
   readonly #localShards: LocalShards;
   readonly #backupSource: BackupSource;
+readonly #continuousBackup: ContinuousBackup;
   readonly #placement: PlacementHandler;
   readonly #statusCollector: StatusCollector;
   readonly #readiness: Readiness;
@@ -253,6 +256,8 @@ export class KvService implements MultiRaftService {
     const backupDeps = { cluster, stateMachine, clock, random, client, userStore };
     this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
+const continuousBackup = this.#createContinuousBackup();
+this.#continuousBackup = continuousBackup;
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
     const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
     const loadReporter = new LoadReporter(deps.cpu, this.#shards, (report) => commands.sendLoadReport(report));
@@ -264,7 +269,7 @@ export class KvService implements MultiRaftService {
     );
     const { bootstrapId } = storage.identity;
     const members = new MembershipHandler(
-      { cluster, metaReplica, network, tls, clock, dispatcher },
+      { cluster, metaReplica, network, tls, clock, dispatcher, continuousBackup },
       this.#placement,
       bootstrapId,
     );
@@ -276,6 +281,7 @@ export class KvService implements MultiRaftService {
       loadReporter,
       members,
       backups,
+continuousBackup,
       crossShardSnapshots,
       compactions,
       router,
@@ -337,6 +343,7 @@ export class KvService implements MultiRaftService {
   close(makeError: (inDoubt: boolean) => EraftError): void {
     if (this.#router.isClosed) return;
     this.#router.close(makeError);
+this.#continuousBackup.close();
     this.readRoutes.stop(makeError(/* inDoubt */ false));
     this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
@@ -471,6 +478,9 @@ export class KvService implements MultiRaftService {
   nodeStatuses(): Promise<readonly NodeStatus[]> {
     return this.#statusCollector.nodeStatuses();
   }
+
+  /** The state of continuous backup as this node knows it, or undefined if it is off. */
+get backupStatus(): BackupStatus | undefined { return this.#continuousBackup.status; }
 
   /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
@@ -687,6 +697,15 @@ export class KvService implements MultiRaftService {
     );
   }
 
+#createContinuousBackup(): ContinuousBackup {
+const { cluster, wallClocks } = this.#deps;
+const { random, logger, openBackupTarget } = this.#settings;
+return new ContinuousBackup({
+cluster, source: this.#backupSource, clock: this.#clock,
+// One clock that is far ahead must not make backups expire.
+unixMs: () => wallClocks.now().earliest, random, logger, openTarget: openBackupTarget });
+}
+
   #createSplitter(): AutoSplitter {
     const { cluster, turns, tags, storage } = this.#deps;
     const { stateMachine, identity } = storage;
@@ -720,6 +739,7 @@ export class KvService implements MultiRaftService {
       vitals,
       usage,
       hasAuth: this.#settings.users.auth,
+backupStatus: () => this.backupStatus,
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,
         blockedTransactions: this.#localShards.blockedTransactions,

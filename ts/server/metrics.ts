@@ -51,6 +51,7 @@ export function renderMetrics(
   writeRaft(out, metrics);
   writePeers(out, metrics.peers);
   writeConsistency(out, metrics.consistency);
+  writeBackup(out, metrics.backup);
   writeRequests(out, metrics);
   writeRejections(out, metrics, connections, http);
   writeStorage(out, metrics);
@@ -88,6 +89,34 @@ function writeConsistency(
     'eraft_consistency_check_interval_seconds',
     'Interval of the background consistency checks, or 0 if they are disabled',
     intervalMs / 1e3,
+  );
+}
+
+/** Only the leader knows the progress of the backups. The other nodes report zeros for it. */
+function writeBackup(out: Exposition, backup: MetricsSnapshot['backup']): void {
+  const timestamp = (name: string, help: string, ms = 0): void =>
+    out.gauge(name, `${help}, on the leader; otherwise 0`, ms / 1e3);
+  out.gauge('eraft_backup_enabled', '1 if continuous backup is on', Number(backup !== undefined));
+  out.gauge(
+    'eraft_backup_failing',
+    '1 while backups fail on the leader, or while a follower cannot use the target',
+    Number(backup?.problem !== undefined),
+  );
+  out.gauge(
+    'eraft_backup_blocked_shard',
+    'The id of a shard that prevents restore points, or 0',
+    backup?.blockedShard ?? 0,
+  );
+  timestamp('eraft_backup_newest_point_timestamp_seconds', 'Time of the newest restore point', backup?.newestPointMs);
+  timestamp(
+    'eraft_backup_oldest_point_timestamp_seconds',
+    'Time of the oldest restore point',
+    backup?.ranges[0]?.fromMs,
+  );
+  timestamp(
+    'eraft_backup_gap_end_timestamp_seconds',
+    'End of the latest gap in recoverable time',
+    backup?.gaps.at(-1)?.toMs,
   );
 }
 

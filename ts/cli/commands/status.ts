@@ -17,6 +17,7 @@ import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io, write } from '../io.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
 import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints, withClient } from './client-options.js';
+import { backupLines } from './continuous-backup.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;
@@ -184,7 +185,7 @@ export function formatStatus(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...consistencyLines(status), ...readLeaseLines(status), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
+  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...consistencyLines(status), ...readLeaseLines(status), ...backupLines(status.backup), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
 }
 
 /**

@@ -1,6 +1,7 @@
 // `eraft ttl`: reads, sets or removes the time to live of a key.
 import type { Command } from 'commander';
-import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
+import { parseDuration } from '../duration.js';
+import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, keyFromArgument, withClient } from './client-options.js';
 import { reportMissingKey } from './reads.js';
@@ -9,24 +10,18 @@ interface TtlFlags extends ClientFlags {
   readonly hexKey?: boolean;
 }
 
-const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-
 /**
  * Returns milliseconds, or null for `never`. The unit is required because Redis and etcd count seconds where eraft
  * counts milliseconds, and a wrong guess would delete the key.
  */
-function parseDuration(text: string): number | null {
+function parseTtl(text: string): number | null {
   if (text === 'never') return null;
-  const [, count, unit = ''] = /^(\d+)(ms|[smhd])$/.exec(text) ?? [];
-  const ms = Number(count) * (UNIT_MS[unit] ?? 0);
-  if (Number.isSafeInteger(ms) && ms > 0) return ms;
-  const reason = 'it must be a positive integer with one of the units ms, s, m, h and d';
-  throw invalidValue('<duration>', text, reason, 'use a duration such as 60s, or never to remove the TTL');
+  return parseDuration('<duration>', text, 'use a duration such as 60s, or never to remove the TTL');
 }
 
 async function ttl(keyText: string, duration: string | undefined, flags: TtlFlags, io: Io): Promise<ExitCode> {
   const key = keyFromArgument(keyText, flags.hexKey);
-  const newTtlMs = duration === undefined ? undefined : parseDuration(duration);
+  const newTtlMs = duration === undefined ? undefined : parseTtl(duration);
   const found = await withClient(flags, io, async (client) => {
     if (newTtlMs === undefined) return client.getEntry(key);
     return (await client.touch(key, newTtlMs)) ? { ttlMs: newTtlMs } : undefined;

@@ -14,6 +14,7 @@ import {
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsContext } from '../../tls/tls.js';
 import type { Network } from '../../transport/network.js';
+import type { ContinuousBackup } from '../backup/continuous-backup.js';
 import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
@@ -41,6 +42,7 @@ interface MembershipHandlerDeps {
   readonly tls: TlsContext | undefined;
   readonly clock: Clock;
   readonly dispatcher: LeaderDispatcher;
+readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
 }
 
 /**
@@ -80,8 +82,21 @@ export class MembershipHandler {
       // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
       // event loop.
       clock.endOfTurn(() => this.#reply(pending, cluster.membership.conf));
-    } else this.#change(request, pending);
+    } else if (request.type === 'backup' && request.setting !== undefined) this.#enableBackup(request, request.setting.target, pending);
+else this.#change(request, pending);
   }
+
+/** Proposes the setting only after this node has written to the target. */
+#enableBackup(request: MembershipChange, target: string, pending: PendingRequest): void {
+const { cluster, continuousBackup } = this.#deps;
+if (cluster.membership.clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
+pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
+continuousBackup.claim(target).then(() => {
+if (pending.releaseIfAbandoned()) return;
+if (cluster.metaReplica.role === 'leader') this.#change(request, pending);
+else pending.rejectNotLeader();
+}).catch((error: EraftError) => pending.reject(error));
+}
 
   #change(request: MembershipChange, pending: PendingRequest): void {
     const { cluster } = this.#deps;
@@ -234,6 +249,8 @@ export class MembershipHandler {
       level,
       splitLimits,
       readLeaseMs,
+backup: conf.backup,
+backupStatus: this.#deps.continuousBackup.status,
       nodes,
     };
     pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));

@@ -1,5 +1,6 @@
 import type { ErrorCode } from '../../base/errors.js';
 import type { SnapshotCounts } from '../../multiraft/snapshot/traffic.js';
+import type { BackupStatus } from '../../proto/continuous-backup.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -132,6 +133,8 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly shardsLeaderless: number;
   /** The results of the consistency checks of the whole cluster, as this node knows them. */
   readonly consistency: ConsistencyStatus;
+  /** The state of continuous backup, if it is on. A follower knows only the setting, and its own problem. */
+  readonly backup?: BackupStatus | undefined;
   /** The size of the log on disk. */
   readonly logBytes: number;
   /** The size of the key-value data (RocksDB) on disk. */

@@ -3,6 +3,7 @@ import { highestLevel } from '../../base/feature-level.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { decodeStatusReply, encodeStatusReply } from '../../proto/connection-frames.js';
 import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js';
+import type { BackupStatus } from '../../proto/continuous-backup.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -33,6 +34,7 @@ interface StatusCollectorDeps {
   readonly vitals: VitalSigns | undefined;
   readonly usage: ShardUsageMonitor;
   readonly hasAuth: boolean;
+  readonly backupStatus: () => BackupStatus | undefined;
   readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 
@@ -123,7 +125,14 @@ export class StatusCollector {
       ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),
       ...(withUsage && !isStopped && { shardUsage: this.#deps.usage.report() }),
+      ...this.#backupFields(),
     };
+  }
+
+  #backupFields(): Pick<NodeStatus, 'backup' | 'backupTargetProblem'> {
+    const backup = this.#deps.backupStatus();
+    if (backup !== undefined && this.#deps.cluster.metaReplica.role === 'leader') return { backup };
+    return backup?.problem === undefined ? {} : { backupTargetProblem: backup.problem };
   }
 
   /**
@@ -159,6 +168,9 @@ export class StatusCollector {
     const isSplit = cluster.shardMap.find(cluster.metaGroupId)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
+    const unknownProgress = { ranges: [], gaps: [], problem: 'the leader, which makes the backups, is unavailable' };
+    const backup =
+      nodes.find(({ id }) => id === leader)?.backup ?? (conf.backup && { ...conf.backup, ...unknownProgress });
     return {
       clusterId,
       leader: leader === 0 ? null : leader,
@@ -169,6 +181,7 @@ export class StatusCollector {
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
       readLeaseMs: conf.readLeaseMs || null,
+      ...(backup && { backup }),
       consistency: this.#deps.cluster.consistency,
     };
   }

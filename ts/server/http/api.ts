@@ -20,6 +20,7 @@ import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
 import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
+import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
 import type { Handler } from './exchange.js';
 import { getMany } from './get-many.js';
@@ -322,6 +323,7 @@ export function buildRoutes({
     ['/v1/lock/release', route({ POST: 'releaseLock' }, requests)],
     ['/v1/watch', route({ GET: 'watch', POST: 'watch' }, watches, LIMITS.valueBytesMax)],
     ['/v1/snapshot', route({ GET: 'backup', POST: 'snapshot' }, downloads)],
+    ['/v1/cluster/backup', route({ GET: 'backupStatus', POST: 'changeBackup' }, requests)],
     ['/v1/cluster/nodes', route({ GET: 'listNodes', POST: 'changeNodes' }, requests)],
     ['/v1/cluster/shards', route({ GET: 'listShards', POST: 'changeShards' }, requests)],
     // The recent metric samples that the web console charts.
@@ -374,6 +376,8 @@ export function createHandlers(
     changeUsers: audited('users', (exchange) => changeUsers(exchange, service, openClient)),
     backup: audited('backup', (exchange) => streamSnapshot(exchange, kv, (wait) => service.backup(wait), clock)),
     snapshot: audited('snapshot', (exchange) => createSnapshot(exchange, service.snapshots)),
+    backupStatus: (exchange) => backupStatus(exchange, kv.cluster),
+    changeBackup: audited('backup', (exchange) => changeBackup(exchange, kv.cluster)),
     listNodes: (exchange) => listNodes(exchange, kv.cluster),
     changeNodes: audited('nodes', (exchange) => changeNodes(exchange, kv.cluster)),
     listShards: (exchange) => listShards(exchange, kv.cluster),

@@ -129,9 +129,26 @@ function clusterSchemas(): Fields {
     Configuration: object({ number: integer(), shards: list(ref('Shard')) }),
     ShardCheck: object({ shard: id, outcome: STRING, diverged: list(id) }),
     SplitLimits: object({ size: nullable(integer()), load: nullable(integer()) }),
+    Period: object({ fromMs: NUMBER, toMs: NUMBER }),
+    BackupStatus: object(
+      {
+        target: STRING,
+        fullEveryMs: integer(),
+        retentionMs: integer(),
+        ranges: list(ref('Period')),
+        gaps: list(ref('Period')),
+      },
+      { newestPointMs: NUMBER, ageMs: NUMBER, problem: STRING, blockedShard: id },
+    ),
     Status: object(
       { clusterId: STRING, leader, nodes: list(ref('NodeStatus')) },
-      { answeredBy: id, shards: list(ref('Shard')), splitLimits: ref('SplitLimits'), readLeaseMs: nullable(integer()) },
+      {
+        answeredBy: id,
+        shards: list(ref('Shard')),
+        splitLimits: ref('SplitLimits'),
+        readLeaseMs: nullable(integer()),
+        backup: ref('BackupStatus'),
+      },
     ),
     Readiness: object({ ready: BOOLEAN, role: STRING, leader }, { reason: STRING }),
     TrendPoint: object({

@@ -2,6 +2,7 @@
 // parameters with the server's, and test/server/schemathesis.test.ts sends requests that are generated from it.
 import { LIMITS, UINT32_MAX } from '../../base/limits.js';
 import { BUILD } from '../../base/version.js';
+import { BACKUP_PERIOD_MS_MIN } from '../../proto/continuous-backup.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
 import { SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN } from '../../proto/splitting.js';
 import { TOKEN_MS_MAX } from '../../proto/users.js';
@@ -122,6 +123,7 @@ export function describeApi() {
     ...lockPaths(),
     ...userPaths(),
     ...nodePaths(),
+    ...backupPaths(),
     ...shardPaths(),
     ...statusPaths(),
   };
@@ -347,6 +349,21 @@ function nodePaths(): Paths {
     errors: [409],
   });
   return { '/v1/cluster/nodes': { get, post } };
+}
+
+function backupPaths(): Paths {
+  const period = integer(BACKUP_PERIOD_MS_MIN);
+  const get = operation('backupStatus', 'Read the state of continuous backup, which is null if it is off', {
+    query: TIMEOUT,
+    returns: json(nullable(ref('BackupStatus'))),
+  });
+  const post = operation('changeBackup', 'Turn continuous backup on or off', {
+    description: 'The parameters are `enable(target, fullEveryMs?, retentionMs?)` and `disable()`.',
+    requiredQuery: { op: choice('enable', 'disable') },
+    query: { target: STRING, fullEveryMs: period, retentionMs: period, ...TIMEOUT },
+    returns: json(object(OK)),
+  });
+  return { '/v1/cluster/backup': { get, post } };
 }
 
 function shardPaths(): Paths {

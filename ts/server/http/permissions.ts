@@ -50,6 +50,7 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
     case '/v1/whoami':
       // These need no permission.
       return [];
+    case '/v1/cluster/backup':
     case '/v1/cluster/nodes':
     case '/v1/cluster/shards':
     case '/v1/status':

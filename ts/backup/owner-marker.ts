@@ -1,0 +1,27 @@
+// The object that claims a location for a cluster. It also shows a node that it sees the location that was claimed.
+import { EraftError } from '../base/errors.js';
+import { type BackupTarget, NAME_PREFIX } from './target.js';
+
+export const OWNER_PREFIX = `${NAME_PREFIX}owner.`;
+
+export function writeOwnerMarker(target: BackupTarget, clusterId: string, signal?: AbortSignal): Promise<void> {
+  return target.put(OWNER_PREFIX + clusterId, [Buffer.from(`${clusterId}\n`)], signal);
+}
+
+export async function hasOwnerMarker(target: BackupTarget, clusterId: string, signal?: AbortSignal): Promise<boolean> {
+  try {
+    // Reading to the end lets the target reuse its connection.
+    for await (const _ of target.get(OWNER_PREFIX + clusterId, signal));
+    return true;
+  } catch (error) {
+    if (EraftError.is(error) && error.code === 'ERAFT_DATA_MISSING') return false;
+    throw error;
+  }
+}
+
+export function missingMarkerError({ location }: BackupTarget): EraftError {
+  return new EraftError(
+    'ERAFT_DATA_MISSING',
+    `${location} lacks the file that was written there when backup was enabled. A directory must be shared by all nodes, and mounted. If it was emptied on purpose, run eraft backup enable again`,
+  );
+}

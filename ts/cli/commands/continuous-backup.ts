@@ -1,0 +1,92 @@
+// `eraft backup enable`, `disable` and `status`.
+import { resolve } from 'node:path';
+import type { Command } from 'commander';
+import { formatDuration } from '../../base/format.js';
+import { formatBackupAge, formatPeriod } from '../../doctor/backup.js';
+import {
+  BACKUP_PERIOD_MS_MIN,
+  BACKUP_TARGET_LENGTH_MAX,
+  type BackupStatus,
+  isBackupTargetText,
+} from '../../proto/continuous-backup.js';
+import { parseDuration } from '../duration.js';
+import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
+import { type Io, write, writeResult } from '../io.js';
+import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+
+interface EnableFlags extends ClientFlags {
+  readonly fullEvery?: string;
+  readonly retention?: string;
+}
+
+const OFF = 'continuous backup is off\n';
+const SHARED_DIRECTORY_NOTE =
+  'eraft: the leader writes the backups, so every node must see the same directory at this path. eraft doctor reports nodes that do not\n';
+
+function parsePeriod(name: string, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined;
+  const advice = 'use a duration such as 12h or 30d';
+  const ms = parseDuration(name, text, advice);
+  if (ms < BACKUP_PERIOD_MS_MIN) throw invalidValue(name, text, 'it must be at least 1s', advice);
+  return ms;
+}
+
+async function enable(location: string, flags: EnableFlags, io: Io): Promise<ExitCode> {
+  const isDirectory = !location.includes('://');
+  const target = isDirectory && location !== '' ? resolve(location) : location;
+  if (!isBackupTargetText(target)) {
+    const reason = `it must have 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`;
+    throw invalidValue('<location>', '…', reason, 'use a directory, or s3://bucket/prefix');
+  }
+  const fullEveryMs = parsePeriod('--full-every', flags.fullEvery);
+  const retentionMs = parsePeriod('--retention', flags.retention);
+  await withClient(flags, io, ({ cluster }) => cluster.setBackup({ target, fullEveryMs, retentionMs }));
+  await write(io.stdout, `continuous backup to ${target} is on\n`);
+  if (isDirectory) await write(io.stderr, SHARED_DIRECTORY_NOTE);
+  return EXIT.ok;
+}
+
+async function disable(flags: ClientFlags, io: Io): Promise<ExitCode> {
+  await withClient(flags, io, ({ cluster }) => cluster.setBackup(null));
+  await write(io.stdout, OFF);
+  return EXIT.ok;
+}
+
+async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
+  const backup = await withClient(flags, io, ({ cluster }) => cluster.backupStatus());
+  await writeResult(io, flags, backup, backup === null ? OFF : formatStatus(backup));
+  return backup?.problem === undefined ? EXIT.ok : EXIT.failure;
+}
+
+/** Returns the summary that `eraft status` also shows. */
+export function backupLines(backup: BackupStatus | undefined): string[] {
+  if (backup === undefined) return [];
+  const summary = `continuous backup to ${backup.target}: ${formatBackupAge(backup)}`;
+  return backup.problem === undefined ? [summary] : [summary, `backup is failing: ${backup.problem}`];
+}
+
+function formatStatus(backup: BackupStatus): string {
+  const lines = [
+    ...backupLines(backup),
+    `full backup every ${formatDuration(backup.fullEveryMs)}, retention ${formatDuration(backup.retentionMs)}`,
+    ...backup.ranges.map((range) => `recoverable: ${formatPeriod(range)}`),
+    ...backup.gaps.map((gap) => `gap: ${formatPeriod(gap)}`),
+  ];
+  return `${lines.join('\n')}\n`;
+}
+
+export function addContinuousBackupCommands(backup: Command, io: Io, run: (action: CommandAction) => void): void {
+  addClientFlags(backup.command('enable').description('turn continuous backup on, or replace its setting'))
+    .argument('<location>', 'a directory that all nodes share, or s3://bucket/prefix?endpoint=URL&region=NAME')
+    .option('--full-every <duration>', 'the longest time between full backups (default: 1d)')
+    .option('--retention <duration>', 'how long restore points are kept (default: 7d)')
+    .action((location: string, flags: EnableFlags) => run(() => enable(location, flags, io)));
+  addClientFlags(
+    backup.command('disable').description('turn continuous backup off, and keep the existing backups'),
+  ).action((flags: ClientFlags) => run(() => disable(flags, io)));
+  addClientFlags(
+    backup.command('status').description('show the state of continuous backup; exit with 1 if it is failing'),
+  )
+    .option('--json', 'print JSON')
+    .action((flags: ClientFlags) => run(() => status(flags, io)));
+}

@@ -1,0 +1,162 @@
+import { isAbsolute } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { Catalog } from '../../backup/catalog.js';
+import { parseBackupLocation } from '../../backup/location.js';
+import { hasOwnerMarker, missingMarkerError, writeOwnerMarker } from '../../backup/owner-marker.js';
+import type { BackupTarget } from '../../backup/target.js';
+import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.js';
+import {
+  type BackupEventType,
+  BackupSchedule,
+  type BackupScheduleDeps,
+  describeFailure,
+} from './continuous-schedule.js';
+import { GuardedTarget } from './guarded-target.js';
+
+const FOLLOWER_CHECK_INTERVAL_MS = 60_000;
+
+interface ContinuousBackupDeps extends Pick<BackupScheduleDeps, 'source' | 'clock' | 'unixMs' | 'random'> {
+  readonly cluster: ClusterView;
+  readonly logger: Logger;
+  readonly openTarget: (location: string) => BackupTarget;
+}
+
+/** What this node does for as long as the setting and its leadership stay the same. */
+interface Session {
+  readonly setting: BackupSetting;
+  /** Undefined on a follower. */
+  readonly leaderTerm: number | undefined;
+  readonly controller: AbortController;
+  schedule?: BackupSchedule;
+  /** The result of a follower's last check of the target. */
+  problem?: string | undefined;
+  nextCheckAt: number;
+}
+
+/**
+ * Follows the replicated backup setting. The meta group's leader runs the schedule. Each other node checks that it can
+ * read the target, so that a missing mount or credential is reported before that node becomes the leader.
+ */
+export class ContinuousBackup {
+  readonly #deps: ContinuousBackupDeps;
+  readonly #claims = new Set<AbortController>();
+  #session: Session | undefined;
+  /** Kept across sessions, because it remembers whether the target hangs. */
+  #lastTarget: { readonly location: string; readonly target: BackupTarget } | undefined;
+
+  constructor(deps: ContinuousBackupDeps) {
+    this.#deps = deps;
+  }
+
+  /** Undefined if backup is off. Only the leader knows the restore points. */
+  get status(): BackupStatus | undefined {
+    const setting = this.#deps.cluster.membership.conf.backup;
+    if (setting === undefined) return undefined;
+    const session = this.#session?.setting.target === setting.target ? this.#session : undefined;
+    return { ...setting, ...(session?.schedule?.progress ?? { ranges: [], gaps: [], problem: session?.problem }) };
+  }
+
+  /**
+   * Claims a target for this cluster, which proves that this node can write to it.
+   *
+   * @throws EraftError (rejects) ERAFT_BAD_REQUEST
+   */
+  async claim(location: string): Promise<void> {
+    const { cluster, random } = this.#deps;
+    const { clusterId } = cluster.membership;
+    const controller = new AbortController();
+    const { signal } = controller;
+    this.#claims.add(controller);
+    try {
+      if (parseBackupLocation(location).kind === 'directory' && !isAbsolute(location))
+        throw new EraftError('ERAFT_CONFIG', 'a directory must be given as an absolute path');
+      const target = this.#targetAt(location);
+      // Opening the catalog lists the whole target, and refuses one that belongs to another cluster.
+      if (!(await hasOwnerMarker(target, clusterId, signal)))
+        await Catalog.open(target, { writer: { clusterId, random }, signal });
+      await writeOwnerMarker(target, clusterId, signal).catch((error) => {
+        // The retention of a full target must remain changeable.
+        const isInUse = cluster.membership.conf.backup?.target === location;
+        if (!(isInUse && EraftError.is(error) && error.code === 'ERAFT_DISK_FULL')) throw error;
+      });
+    } catch (cause) {
+      const message = `node ${cluster.nodeId} cannot use the backup target: ${describeFailure(cause)}`;
+      throw new EraftError('ERAFT_BAD_REQUEST', message, { cause });
+    } finally {
+      this.#claims.delete(controller);
+    }
+  }
+
+  tick(now: number): void {
+    const { membership, metaReplica, membershipState, isStopped } = this.#deps.cluster;
+    const setting =
+      membershipState === 'member' && membership.clusterId !== '' && !isStopped ? membership.conf.backup : undefined;
+    const leaderTerm = metaReplica.role === 'leader' ? metaReplica.term : undefined;
+    if (this.#session?.leaderTerm !== leaderTerm || !isDeepStrictEqual(this.#session?.setting, setting))
+      this.#endSession();
+    if (setting === undefined) return;
+    this.#session ??= { setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
+    if (now >= this.#session.nextCheckAt) void this.#work(this.#session);
+  }
+
+  /** Aborts all accesses to the target, without waiting for them. */
+  close(): void {
+    this.#endSession();
+    for (const claim of this.#claims) claim.abort();
+  }
+
+  #endSession(): void {
+    this.#session?.controller.abort();
+    this.#session = undefined;
+  }
+
+  async #work(session: Session): Promise<void> {
+    const { cluster, clock } = this.#deps;
+    session.nextCheckAt = Number.POSITIVE_INFINITY;
+    try {
+      const target = this.#targetAt(session.setting.target);
+      if (session.leaderTerm !== undefined) await this.#runSchedule(session, target);
+      else if (!(await hasOwnerMarker(target, cluster.membership.clusterId, session.controller.signal)))
+        throw missingMarkerError(target);
+      session.problem = undefined;
+    } catch (error) {
+      session.problem = describeFailure(error);
+    }
+    session.nextCheckAt = clock.now() + FOLLOWER_CHECK_INTERVAL_MS;
+  }
+
+  #runSchedule(session: Session, target: BackupTarget): Promise<void> {
+    const { cluster, source, clock, unixMs, random } = this.#deps;
+    const { signal } = session.controller;
+    session.schedule = new BackupSchedule({
+      source,
+      target,
+      clock,
+      unixMs,
+      random,
+      signal,
+      clusterId: cluster.membership.clusterId,
+      setting: session.setting,
+      shards: () => cluster.shardMap.shards,
+      report: (type, message) => {
+        if (!signal.aborted) this.#report(type, message);
+      },
+    });
+    return session.schedule.run();
+  }
+
+  #report(type: BackupEventType, message: string): void {
+    const level = type === 'backup-failed' || type === 'backup-gap' ? 'warn' : 'info';
+    this.#deps.logger[level](message, { event: type });
+  }
+
+  #targetAt(location: string): BackupTarget {
+    const { openTarget, clock } = this.#deps;
+    if (this.#lastTarget?.location !== location)
+      this.#lastTarget = { location, target: new GuardedTarget(openTarget(location), clock) };
+    return this.#lastTarget.target;
+  }
+}

@@ -1,0 +1,26 @@
+// /v1/cluster/backup: configures continuous backup, and reports its state.
+import type { Cluster } from '../../client/admin/cluster.js';
+import { BACKUP_PERIOD_MS_MIN, type BackupOptions, isBackupTargetText } from '../../proto/continuous-backup.js';
+import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { badRequest, Query } from './parse.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+
+export async function backupStatus({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+  const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
+  return jsonResponse(200, await cluster.backupStatus({ timeoutMs, signal }));
+}
+
+export async function changeBackup({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
+  const query = new Query(request.query, ['op', 'target', 'fullEveryMs', 'retentionMs', 'timeout']);
+  const op = query.text('op');
+  if (op !== 'enable' && op !== 'disable') throw badRequest('op must be enable or disable');
+  await cluster.setBackup(op === 'enable' ? parseOptions(query) : null, { timeoutMs: requestTimeoutMs(query), signal });
+  return jsonResponse(200, { ok: true });
+}
+
+function parseOptions(query: Query): BackupOptions {
+  const target = Buffer.from(query.required('target')).toString();
+  if (!isBackupTargetText(target)) throw badRequest('parameter target must be a directory or an s3:// URL');
+  const period = (name: string) => query.integer(name, BACKUP_PERIOD_MS_MIN, Number.MAX_SAFE_INTEGER);
+  return { target, fullEveryMs: period('fullEveryMs'), retentionMs: period('retentionMs') };
+}
