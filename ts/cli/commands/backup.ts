@@ -11,6 +11,7 @@ import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
 import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { addContinuousBackupCommands } from './continuous-backup.js';
 import { backupTotals } from './inspect.js';
 
 /** Formats one node's result of `client.compact()`, which takes a snapshot and then compacts the log. */
@@ -104,5 +105,6 @@ export function addBackupCommands(program: Command, io: Io, run: (action: Comman
       '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.',
     )
     .action((file: string, flags: BackupFlags) => run(() => backup(file, flags, io)));
+  addContinuousBackupCommands(command, io, run);
   addBackupCatalogCommands(command, io, run);
 }

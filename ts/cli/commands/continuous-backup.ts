@@ -76,6 +76,11 @@ function formatStatus(backup: BackupStatus): string {
 }
 
 export function addContinuousBackupCommands(backup: Command, io: Io, run: (action: CommandAction) => void): void {
+  // In `eraft backup --endpoints X disable`, the option goes to `backup`. Ignoring it would change another cluster.
+  backup.hook('preSubcommand', (_, subcommand) => {
+    for (const [name, value] of Object.entries(backup.opts()))
+      if (backup.getOptionValueSource(name) === 'cli') subcommand.setOptionValueWithSource(name, value, 'cli');
+  });
   addClientFlags(backup.command('enable').description('turn continuous backup on, or replace its setting'))
     .argument('<location>', 'a directory that all nodes share, or s3://bucket/prefix?endpoint=URL&region=NAME')
     .option('--full-every <duration>', 'the longest time between full backups (default: 1d)')
