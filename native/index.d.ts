@@ -253,9 +253,9 @@ export declare class Engine {
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
    * cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
    * that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
-   * u32.
+   * u32. `content` selects what is read (ts/proto/backup-content.ts).
    */
-  openStream(group: number, crossShardId: number, tag: number): void
+  openStream(group: number, crossShardId: number, tag: number, content: Uint8Array): void
   /** Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end. */
   readStream(stream: number, tag: number): void
   /** Closes a stream. An open stream keeps RocksDB from discarding overwritten data. */
@@ -296,12 +296,15 @@ export declare class Engine {
   /**
    * Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
    * cluster with the configuration `conf`. Keys keep their deadlines, or with
-   * `keepRemainingTtls` the time that they had left.
+   * `keepRemainingTtls` the time that they had left. The incremental backups `increments` are
+   * applied in order. `dropLocks` leaves out distributed locks.
    *
    * Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
    * a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
    */
-  static restore(file: string, conf: Uint8Array, options: EngineOptions, keepRemainingTtls: boolean): Promise<void>
+  static restore(file: string, conf: Uint8Array, options: EngineOptions, keepRemainingTtls: boolean, increments: Array<string>, dropLocks: boolean): Promise<void>
+  /** Verifies a full backup and the incremental backups after it. Rejects like `restore`. */
+  static verifyChain(full: string, increments: Array<string>): Promise<void>
   /**
    * Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data
    * directory of a new cluster, with the Raft configuration `conf`, from all data of a surviving

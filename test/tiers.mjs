@@ -30,6 +30,7 @@ const GROUPS = {
       'scenarios/snapshots',
       'state-machine/simulation',
       'kv/upgrades',
+      'kv/incremental-backups',
     ],
     ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/outcome-resolver', 'scenarios/power-failure'],
     ...['scenarios/shards/auto-split', 'scenarios/shards/concurrent', 'scenarios/shards/partial-partition'],

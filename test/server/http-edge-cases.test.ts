@@ -121,8 +121,8 @@ for (const backend of HTTP_BACKENDS) {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
         const { snapshots } = node.service;
         const originalStreamSnapshot = snapshots.streamSnapshot.bind(snapshots);
-        snapshots.streamSnapshot = async function* (group) {
-          for await (const bytes of originalStreamSnapshot(group)) {
+        snapshots.streamSnapshot = async function* (...request) {
+          for await (const bytes of originalStreamSnapshot(...request)) {
             yield bytes;
             throw new Error('injected read error');
           }

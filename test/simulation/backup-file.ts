@@ -33,7 +33,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   let nextStartKey = '';
   // If there are users, the meta group's snapshot comes first. It holds no client keys.
   const hasSystemKeys = file.readUInt32LE(KEY_LENGTHS_OFFSET) >>> 31 === 1;
-  const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, new Map()) : 0;
+  const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, () => undefined) : 0;
   // `nextStartKey` is empty both before the first snapshot and after the last one.
   for (let offset = firstOffset; offset === firstOffset || nextStartKey !== ''; ) {
     const { start, end } = readKeyRange(file, offset);
@@ -42,7 +42,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
       nextStartKey,
       `the snapshot at byte ${offset} does not start where the previous key range ended`,
     );
-    offset = readSnapshotFile(file, offset, entries);
+    offset = readSnapshotFile(file, offset, (key, value) => addEntry(entries, key, value));
     nextStartKey = end;
     if (nextStartKey === '') assert.equal(file.length, offset);
   }
@@ -61,38 +61,48 @@ function readKeyRange(file: Buffer, offset: number): { readonly start: string; r
 }
 
 /**
- * Adds the rows of the snapshot at `snapshotStart` to `entries`. Returns the offset of the snapshot's end. The header,
+ * Visits the rows of the snapshot at `snapshotStart`. Returns the offset of the snapshot's end. The header,
  * each chunk and the trailer start with a magic string. A chunk header has the compression type at byte 8 (1 is LZ4),
  * the uncompressed length at 16 and the length in the file at 20.
  */
-function readSnapshotFile(file: Buffer, snapshotStart: number, entries: Map<string, BackupEntry>): number {
+function readSnapshotFile(file: Buffer, snapshotStart: number, visit: RowVisitor): number {
   assert.equal(file.toString('latin1', snapshotStart, snapshotStart + 8), 'ERAFTSNP');
   let offset = snapshotStart + file.readUInt32LE(snapshotStart + HEADER_SIZE_OFFSET);
   for (; file.toString('latin1', offset, offset + 4) === 'eCHK'; ) {
     const storedBytes = file.readUInt32LE(offset + 20);
     const bytes = file.subarray(offset + CHUNK_HEADER_BYTES, offset + CHUNK_HEADER_BYTES + storedBytes);
     const isCompressed = file.readUInt32LE(offset + 8) === 1;
-    readRows(isCompressed ? decompressLz4(bytes, file.readUInt32LE(offset + 16)) : bytes, entries);
+    readRows(isCompressed ? decompressLz4(bytes, file.readUInt32LE(offset + 16)) : bytes, visit);
     offset += CHUNK_HEADER_BYTES + Math.ceil(storedBytes / 8) * 8;
   }
   assert.equal(file.toString('latin1', offset, offset + 8), 'eSNPTAIL');
   return offset + TRAILER_BYTES;
 }
 
-/** Adds the rows that hold client data to `entries`. A row is `key length u32, value length u32, key, value`. */
-function readRows(rows: Buffer, entries: Map<string, BackupEntry>): void {
+type RowVisitor = (key: Buffer, value: Buffer) => void;
+
+/** A row is `key length u32, value length u32, key, value`. */
+function readRows(rows: Buffer, visit: RowVisitor): void {
   for (let offset = 0; offset < rows.length; ) {
     const keyEnd = offset + 8 + rows.readUInt32LE(offset);
     const end = keyEnd + rows.readUInt32LE(offset + 4);
-    if (rows[offset + 8] === DATA_ROW_KIND) {
-      const value = rows.toString('utf8', keyEnd + VALUE_OFFSET + (rows[keyEnd] === VERSION_WITH_TTL ? 8 : 0), end);
-      entries.set(rows.toString('utf8', offset + 8 + KEY_OFFSET, keyEnd), {
-        value,
-        revision: Number(rows.readBigUInt64LE(keyEnd + 1)),
-      });
-    }
+    visit(rows.subarray(offset + 8, keyEnd), rows.subarray(keyEnd, end));
     offset = end;
   }
+}
+
+/** Adds a row to `entries` if it holds client data. */
+function addEntry(entries: Map<string, BackupEntry>, key: Buffer, row: Buffer): void {
+  if (key[0] !== DATA_ROW_KIND) return;
+  const value = row.toString('utf8', VALUE_OFFSET + (row[0] === VERSION_WITH_TTL ? 8 : 0));
+  entries.set(key.toString('utf8', KEY_OFFSET), { value, revision: Number(row.readBigUInt64LE(1)) });
+}
+
+/** Returns all rows of a file's first snapshot, with the keys in Latin-1 and the values in hex. */
+export function readSnapshotRows(file: Buffer): Map<string, string> {
+  const rows = new Map<string, string>();
+  readSnapshotFile(file, 0, (key, value) => rows.set(key.toString('latin1'), value.toString('hex')));
+  return rows;
 }
 
 /** Decompresses one LZ4 block: a series of literal runs, each followed by a match that copies earlier output. */

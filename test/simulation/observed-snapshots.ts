@@ -64,8 +64,8 @@ export class ObservedSnapshots implements SnapshotStore {
     if (!this.crashed) this.#inner.stopDigest(group);
   }
 
-  openStream(group: number, snapshotId: number, tag: number): void {
-    this.#inner.openStream(group, snapshotId, tag);
+  openStream(group: number, snapshotId: number, tag: number, content: Uint8Array): void {
+    this.#inner.openStream(group, snapshotId, tag, content);
     this.#observer.onWorkQueued();
   }
 

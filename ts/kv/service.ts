@@ -253,7 +253,7 @@ readonly #continuousBackup: ContinuousBackup;
     );
     this.access = users.access;
     this.snapshots = snapshots;
-    const backupDeps = { cluster, stateMachine, clock, random, client, userStore };
+    const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore };
     this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
 const continuousBackup = this.#createContinuousBackup();
@@ -334,6 +334,10 @@ continuousBackup,
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
     return this.#backupSource.streamAll(shouldRetry);
+  }
+
+  get backupSource(): BackupSource {
+    return this.#backupSource;
   }
 
   /**

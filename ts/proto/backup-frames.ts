@@ -21,6 +21,8 @@ export interface BackupRequest {
    * point-in-time view of several shards. It requests a backup of one shard from that view: the frame's `group`.
    */
   readonly crossShardSnapshotId?: number;
+  /** What to read from that shard; see backup-content.ts. */
+  readonly content?: Uint8Array;
 }
 
 /** The `chunkIndex` with which a client ends a backup. */
@@ -36,19 +38,34 @@ export interface BackupReply {
  * @param group - The Raft group of the shard to back up. Other requests use `META_GROUP`, the cluster's first group.
  */
 export function encodeBackupRequest(
-  { backupId, node, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest,
+  { backupId, node, chunkIndex, crossShardSnapshotId = 0, content }: BackupRequest,
   group = META_GROUP,
 ): Uint8Array {
   const builder = new Builder(64);
+  const contentOffset = content?.length ? WireBackupRequest.createContentVector(builder, content) : 0;
   builder.finish(
-    WireBackupRequest.createBackupRequest(builder, BigInt(backupId), node, chunkIndex, BigInt(crossShardSnapshotId)),
+    WireBackupRequest.createBackupRequest(
+      builder,
+      BigInt(backupId),
+      node,
+      chunkIndex,
+      BigInt(crossShardSnapshotId),
+      contentOffset,
+    ),
   );
   return encodeFrame(FRAME.backup, group, /* requestId */ 0, /* deadlineMs */ 0, builder.asUint8Array());
 }
 
 export function decodeBackupRequest(body: Uint8Array): BackupRequest {
   const table = new TableReader(body);
-  return { backupId: table.u64(0), node: table.u32(1), chunkIndex: table.u32(2), crossShardSnapshotId: table.u64(3) };
+  const { start, count } = table.vector(4, 1);
+  return {
+    backupId: table.u64(0),
+    node: table.u32(1),
+    chunkIndex: table.u32(2),
+    crossShardSnapshotId: table.u64(3),
+    ...(count > 0 && { content: new Uint8Array(table.bytes.subarray(start, start + count)) }),
+  };
 }
 
 export function encodeBackupReply(reply: BackupReply, group: number, requestId: number): Uint8Array {

@@ -168,8 +168,12 @@ export interface RestoreChainOptions {
  * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` if a file is damaged, truncated, out of order or from another cluster;
  *   `ERAFT_DATA_VERSION` or `ERAFT_IO`.
  */
-export async function verifyChain(full: string, _increments: readonly string[]): Promise<void> {
-  await inspectBackup(full);
+export async function verifyChain(full: string, increments: readonly string[]): Promise<void> {
+  try {
+    await loadAddon().Engine.verifyChain(full, [...increments]);
+  } catch (error) {
+    throw toEraftError(error);
+  }
 }
 
 /**
@@ -192,10 +196,17 @@ export async function restoreDataDir(
   conf: Uint8Array,
   options: Omit<StorageOptions, 'onProgress'>,
   keepRemainingTtls = false,
-  _chain: RestoreChainOptions = {},
+  { increments = [], dropLocks = false }: RestoreChainOptions = {},
 ): Promise<void> {
   try {
-    await loadAddon().Engine.restore(file, conf, toEngineOptions(options), keepRemainingTtls);
+    await loadAddon().Engine.restore(
+      file,
+      conf,
+      toEngineOptions(options),
+      keepRemainingTtls,
+      [...increments],
+      dropLocks,
+    );
   } catch (error) {
     throw toEraftError(error);
   }

@@ -61,8 +61,9 @@ export interface SnapshotStore {
    *
    * @param crossShardId - The point-in-time view of several shards to read from (`StateMachine.pinCrossShardSnapshot`),
    *   or zero to read the applied state.
+   * @param content - What to read; see proto/backup-content.ts.
    */
-  openStream(group: number, crossShardId: number, tag: number): void;
+  openStream(group: number, crossShardId: number, tag: number, content: Uint8Array): void;
   /**
    * Responds with the next bytes of the stream, or with none at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
    * `closeStream`.

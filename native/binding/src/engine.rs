@@ -706,10 +706,17 @@ impl Engine {
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
     /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
     /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
-    /// u32.
+    /// u32. `content` selects what is read (ts/proto/backup-content.ts).
     #[napi(catch_unwind)]
-    pub fn open_stream(&self, group: u32, cross_shard_id: f64, tag: u32) -> Result<()> {
+    pub fn open_stream(
+        &self,
+        group: u32,
+        cross_shard_id: f64,
+        tag: u32,
+        content: Uint8ArraySlice<'_>,
+    ) -> Result<()> {
         let request = SnapshotRequest::OpenStream {
+            content: engine::StreamContent::decode(&content)?,
             group,
             cross_shard_snapshot_id: to_u64("crossShardId", cross_shard_id)?,
         };
@@ -838,7 +845,8 @@ impl Engine {
 
     /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
     /// cluster with the configuration `conf`. Keys keep their deadlines, or with
-    /// `keepRemainingTtls` the time that they had left.
+    /// `keepRemainingTtls` the time that they had left. The incremental backups `increments` are
+    /// applied in order. `dropLocks` leaves out distributed locks.
     ///
     /// Rejects with ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION for an unusable file, ERAFT_CONFIG for
     /// a directory that is not empty, ERAFT_IO or ERAFT_DISK_FULL.
@@ -848,6 +856,8 @@ impl Engine {
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
         keep_remaining_ttls: bool,
+        increments: Vec<String>,
+        drop_locks: bool,
     ) -> Result<AsyncTask<Blocking<()>>> {
         let conf = conf.to_vec();
         let options = options.into_core()?;
@@ -856,8 +866,30 @@ impl Engine {
             false => Deadlines::Absolute,
         };
         Ok(Blocking::spawn(move || {
-            engine::restore_data_dir(Path::new(&file), conf, deadlines, options)
+            let increments: Vec<_> = increments.into_iter().map(Into::into).collect();
+            let chain = engine::BackupChain {
+                full: Path::new(&file),
+                increments: &increments,
+            };
+            let locks = match drop_locks {
+                true => engine::Locks::Drop,
+                false => engine::Locks::Keep,
+            };
+            engine::restore_data_dir(chain, conf, deadlines, locks, options)
         }))
+    }
+
+    /// Verifies a full backup and the incremental backups after it. Rejects like `restore`.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn verify_chain(full: String, increments: Vec<String>) -> AsyncTask<Blocking<()>> {
+        Blocking::spawn(move || {
+            let increments: Vec<_> = increments.into_iter().map(Into::into).collect();
+            let chain = engine::BackupChain {
+                full: Path::new(&full),
+                increments: &increments,
+            };
+            chain.verify(&eraft_core::sys::RealFileSystem).map(drop)
+        })
     }
 
     /// Unsafe recovery, for a cluster that has lost its quorum permanently: builds the data

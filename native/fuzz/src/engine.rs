@@ -1,19 +1,24 @@
 //! Fuzzers for the data directory's small metadata files (identity.rs, incarnations.rs),
-//! hexadecimal ids and snapshot file names. Each returns true if its input was accepted. Checksums
-//! are corrected first, so that mutated input reaches the decoder.
+//! hexadecimal ids, snapshot file names and backup requests (stream.rs). Each returns true if its
+//! input was accepted. Checksums are corrected first, so that mutated input reaches the decoder.
 
 use std::path::Path;
 
-use eraft_core::engine::{ErrorCode, Hex, Identity, Incarnations, parse_id};
+use eraft_core::engine::{ErrorCode, Hex, Identity, Incarnations, StreamContent, parse_id};
 use eraft_core::snapshot::{snapshot_key_from_name, snapshot_name};
 
 use crate::decoder::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
 
-/// One fuzz target, which covers four decoders. Each has a name, a function that returns valid
+/// One fuzz target, which covers five decoders. Each has a name, a function that returns valid
 /// sample inputs, and a function that checks one input.
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, fuzz_identity),
     Decoder::new("incarnations", sample_incarnations, fuzz_incarnations),
+    Decoder::new(
+        "stream-content",
+        || vec![vec![1; 9], vec![2; 41], vec![3]],
+        |bytes| StreamContent::decode(bytes).is_ok(),
+    ),
     Decoder::new(
         "id",
         || text_samples(&["0123456789abcdef0123456789ABCDEF"]),

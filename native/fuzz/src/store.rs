@@ -4,7 +4,8 @@
 //!
 //! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
 //! reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
-//! pages.rs, redis.rs, sessions.rs, group_state.rs and payload.rs. Functions: StoredValue::decode,
+//! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs and payload.rs. Functions:
+//! Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 
@@ -21,7 +22,8 @@ use eraft_core::store::internals::{
     parse_state_key, parse_tombstone_key,
 };
 use eraft_core::store::{
-    AppliedPosition, ApplyMode, LogBase, MemoryDisk, Store, StoreError, StoreOptions, is_valid_row,
+    AppliedPosition, ApplyMode, IncrementReader, KIND_INCREMENT, LogBase, MemoryDisk, Predecessor,
+    Store, StoreError, StoreOptions, is_valid_row,
 };
 
 use crate::command::{
@@ -33,6 +35,7 @@ use crate::decoder::{Decoder, Samples, Target};
 /// checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
+    Decoder::new("increment", sample_increments, fuzz_increment),
     Decoder::new(
         "state",
         || vec![GroupState::default().encode()],
@@ -293,4 +296,40 @@ fn sample_rows() -> Samples {
     all.filter(|(key, value)| is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
         .map(|(key, value)| [&[key.len() as u8], &key[..], &value].concat())
         .collect()
+}
+
+/// Reads rows of an incremental backup, each as `| type | key length | value length | key | value |`.
+fn fuzz_increment(bytes: &mut [u8]) -> bool {
+    let (mut reader, mut rest) = (IncrementReader::default(), &*bytes);
+    while let Some(&[row_type, key_length, value_length]) = rest.split_off(..3) {
+        let lengths = [key_length, value_length].map(usize::from);
+        let [Some(key), Some(value)] = lengths.map(|length| rest.split_off(..length)) else {
+            return false;
+        };
+        let key = [&[KIND_INCREMENT][..], &[0; 8], &[row_type], key].concat();
+        if !reader.accept(&key, value) {
+            return false;
+        }
+    }
+    reader.finish().is_some()
+}
+
+/// Returns a predecessor, a put that spans two rows, a data row and a deletion.
+fn sample_increments() -> Samples {
+    let row = |row_type: u8, key: &[u8], value: &[u8]| {
+        [
+            &[row_type, key.len() as u8, value.len() as u8][..],
+            key,
+            value,
+        ]
+        .concat()
+    };
+    let rows = [
+        row(1, &[], &Predecessor::default().encode()),
+        row(2, &[], &fbs::ChangeHeader::new(1, 0, 1, 1, 7, 0).0),
+        row(2, &[], b"kv"),
+        row(3, b"\x03k", &[1; 10]),
+        row(4, b"\x03k", &[]),
+    ];
+    vec![rows.concat()]
 }

@@ -10,6 +10,7 @@ import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { rejectionBodyBytes, validateUpgradeResponse } from '../../../ts/client/transport/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/transport/message-reader.js';
 import { decodeOperationResults } from '../../../ts/client/writes/call.js';
+import { decodePositionReply, parsePointPositions } from '../../../ts/proto/backup-content.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
 import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
 import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
@@ -201,6 +202,12 @@ export const RESPONSES: Target = {
     node: 1,
     data: KEY_M,
   }),
+  'backup-position': { samples: [Buffer.alloc(41)], decode: decodePositionReply },
+  'point-positions': {
+    samples: [jsonOf({ cluster: HEX_ID, timeMs: 1, groups: [{ group: 1, index: 2, changeLog: 3, queue: 4 }] })],
+    decode: (input) => parsePointPositions(input.toString()),
+    allowsUnsafeNumbers: true,
+  },
   'compact-reply': {
     ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'done', index: 2 }]),
     allowsUnsafeNumbers: true,

@@ -128,7 +128,8 @@ export class BackupHandler {
   }
 
   /** The special chunk index `END_OF_BACKUP` closes the backup. */
-  #serve({ backupId: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
+  #serve(request: BackupRequest, pending: PendingRequest): void {
+    const { backupId: id, chunkIndex } = request;
     const { clock, cluster } = this.#deps;
     const respond = (data: Uint8Array): void =>
       pending.reply(encodeBackupReply({ node: cluster.nodeId, data }, pending.group, pending.requestId));
@@ -137,7 +138,7 @@ export class BackupHandler {
       respond(new Uint8Array(0));
       return;
     }
-    const session = this.#sessions.get(id) ?? this.#openSession(id, chunkIndex, crossShardSnapshotId, pending.group);
+    const session = this.#sessions.get(id) ?? this.#openSession(request, pending.group);
     session.onRequest(pending, clock.now());
     session.getChunk(chunkIndex).then(respond, (error: EraftError) => {
       this.#closeSession(id);
@@ -151,11 +152,8 @@ export class BackupHandler {
       if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
   }
 
-  /**
-   * @param snapshotId - For a single shard, the cross-shard snapshot (a pinned point-in-time view of all shards) from
-   *   which `group` is read. Zero for a whole backup.
-   */
-  #openSession(id: number, chunkIndex: number, snapshotId: number, group: number): BackupSession {
+  #openSession(request: BackupRequest, group: number): BackupSession {
+    const { backupId: id, chunkIndex, crossShardSnapshotId: snapshotId = 0, content } = request;
     if (chunkIndex !== 0) throw backupLostError();
     const isSingleShard = snapshotId !== 0;
     if (this.#activeCount(isSingleShard) >= BACKUPS_MAX) this.#evictIdle();
@@ -175,7 +173,7 @@ export class BackupHandler {
     const session: BackupSession = new BackupSession(
       snapshotId === 0
         ? this.#source.streamAll(isStillOpen, onWaitingFor)
-        : this.#source.streamLocalShard(snapshotId, group),
+        : this.#source.streamLocalShard(snapshotId, group, content),
       isSingleShard,
     );
     this.#sessions.set(id, session);

@@ -1,6 +1,8 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
+import { encodeFullContent } from '../../proto/backup-content.js';
 import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest } from '../../proto/backup-frames.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
@@ -10,7 +12,8 @@ import type { UserStore } from '../auth/user-store.js';
 import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
-import type { Capture } from './capture.js';
+import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
+import { ChangeLogs } from './change-logs.js';
 import type { SnapshotHandler } from './snapshot-handler.js';
 
 /** The delay before a failed request is retried. */
@@ -27,13 +30,15 @@ const PEER_RETRY_TIMEOUT_MS = 4_000;
 
 const EMPTY_BYTES = new Uint8Array(0);
 const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
+const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
-export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
+export type { ByteStream };
 
 interface BackupSourceDeps {
   readonly cluster: ClusterView;
   readonly stateMachine: StateMachine;
   readonly clock: Clock;
+  readonly wallClocks: WallClocks;
   readonly random: Random;
   readonly client: InternalClient;
   readonly userStore: UserStore;
@@ -55,12 +60,14 @@ interface BackupSourceDeps {
  */
 export class BackupSource {
   readonly #deps: BackupSourceDeps;
+  readonly #changeLogs: ChangeLogs;
   readonly #raftSnapshots: SnapshotHandler;
   readonly #snapshotCoordinator: SnapshotCoordinator;
 
   constructor(deps: BackupSourceDeps, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
     this.#snapshotCoordinator = snapshotCoordinator;
     this.#deps = deps;
+    this.#changeLogs = new ChangeLogs(deps.cluster, deps.client, deps.clock);
     this.#raftSnapshots = snapshots;
   }
 
@@ -79,20 +86,14 @@ export class BackupSource {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetryUnsplit = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
     if (yield* this.#streamWithRetry(() => this.#streamUnsplitStore(), mayRetryUnsplit)) return;
-    const { metaReplica, membership } = this.#deps.cluster;
+    const { metaReplica } = this.#deps.cluster;
     // The shards can be backed up while the meta group has no leader (0).
     const metaGroupIfAvailable = (): number[] => (metaReplica.leader === 0 ? [] : [META_GROUP]);
-    const unboundedRange = { first: '', end: '' };
     // Take a cross-shard snapshot: a point-in-time view, for which each group's leader pins a RocksDB snapshot.
-    const snapshot = await this.#snapshotCoordinator.acquire(
-      { ranges: [unboundedRange] },
-      shouldRetry,
-      onShard,
-      metaGroupIfAvailable,
-    );
+    const snapshot = await this.#snapshotCoordinator.acquire(WHOLE_STORE, shouldRetry, onShard, metaGroupIfAvailable);
     const { id } = snapshot;
-    const streamPinned = (group: number, node: number): ByteStream =>
-      node === membership.id ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node);
+    const content = encodeFullContent(this.#timeAfterNow());
+    const streamPinned = (group: number, node: number): ByteStream => this.#streamPinned(id, group, node, content);
     const mayRetryShard = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && shouldRetry();
     try {
       const metaNode = snapshot.nodeByGroup.get(META_GROUP);
@@ -109,22 +110,83 @@ export class BackupSource {
     }
   }
 
-  /** Pins a restore point, and keeps the change logs recording. The parameters are those of `streamAll`. */
-  capture(_shouldRetry: () => boolean, _onShard?: (group: number) => void): Promise<Capture> {
-    return Promise.reject(new EraftError('ERAFT_UNAVAILABLE', 'restore points are not available'));
+  /**
+   * Pins a restore point, and keeps the change logs recording for at least nine more minutes. It needs a leader in the
+   * meta group and in every shard. The parameters are those of `streamAll`.
+   */
+  async capture(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): Promise<Capture> {
+    for (;;) {
+      await this.#changeLogs.keepRecording();
+      const pinned = await this.#pinAllGroups(shouldRetry, onShard);
+      try {
+        return await createCapture(pinned, (group) => {
+          this.#changeLogs.onNotRecording(group);
+          onShard(group);
+        });
+      } catch (error) {
+        pinned.release();
+        if (!EraftError.is(error) || !error.retryable || !shouldRetry()) throw error;
+      }
+      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
+    }
   }
 
-  /** Returns the most bytes that any shard has added to its change log since a restore point. */
-  pendingChangeBytes(_sincePositions: string): Promise<number> {
-    return Promise.resolve(0);
+  /**
+   * Returns the most bytes that any reachable shard has added to its change log since a restore point, or
+   * `LIMITS.changeLogBytesMax` if one has lost some of them. Sends one read to each shard.
+   */
+  async pendingChangeBytes(sincePositions: string): Promise<number> {
+    return await this.#changeLogs.bytesSince(readPositions(sincePositions).groups);
+  }
+
+  async #pinAllGroups(shouldRetry: () => boolean, onShard: (group: number) => void): Promise<PinnedGroups> {
+    let startedAtMs = 0;
+    const beforeAttempt = (): number[] => {
+      startedAtMs = Math.floor(this.#deps.wallClocks.now().earliest);
+      return [META_GROUP];
+    };
+    const coordinator = this.#snapshotCoordinator;
+    const { id, shards, nodeByGroup } = await coordinator.acquire(WHOLE_STORE, shouldRetry, onShard, beforeAttempt);
+    let isReleased = false;
+    const mayRetry = (error: EraftError): boolean => error.code === 'ERAFT_OVERLOADED' && !isReleased && shouldRetry();
+    const open = (group: number, content: Uint8Array) =>
+      this.#streamWithRetry(() => this.#streamPinned(id, group, nodeByGroup.get(group) ?? 0, content), mayRetry);
+    return {
+      startedAtMs,
+      timeMs: Math.max(startedAtMs, this.#timeAfterNow()),
+      groups: [...new Set([META_GROUP, ...shards.map(({ group }) => group)])],
+      async *stream(group, content) {
+        yield* open(group, content);
+      },
+      release() {
+        // Other callers may share the snapshot, so it must be released only once.
+        if (!isReleased) coordinator.release(id);
+        isReleased = true;
+      },
+    };
+  }
+
+  /** Returns the next whole millisecond of Unix time. */
+  #timeAfterNow(): number {
+    return Math.floor(this.#deps.wallClocks.now().latest) + 1;
+  }
+
+  #streamPinned(snapshotId: number, group: number, node: number, content: Uint8Array): ByteStream {
+    return node === this.#deps.cluster.nodeId
+      ? this.streamLocalShard(snapshotId, group, content)
+      : this.#streamRemoteShard(snapshotId, group, node, content);
+  }
+
+  #streamApplied(group: number): ByteStream {
+    return this.streamLocalShard(/* snapshotId */ 0, group, encodeFullContent(this.#timeAfterNow()));
   }
 
   /**
    * Streams one shard from the RocksDB read snapshot that this node has pinned for the cross-shard snapshot
    * `snapshotId`.
    */
-  streamLocalShard(snapshotId: number, group: number): ByteStream {
-    return this.#raftSnapshots.streamSnapshot(group, snapshotId);
+  streamLocalShard(snapshotId: number, group: number, content: Uint8Array = EMPTY_BYTES): ByteStream {
+    return this.#raftSnapshots.streamSnapshot(group, snapshotId, content);
   }
 
   /** Relays a whole backup from the leader of the meta group, because the local replica of that group has diverged. */
@@ -149,7 +211,7 @@ export class BackupSource {
       revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS),
     );
     let isHeader = true;
-    for await (const bytes of this.#raftSnapshots.streamSnapshot(group)) {
+    for await (const bytes of this.#streamApplied(group)) {
       // If the header shows cluster metadata (system keys) instead of client keys, the store has just been split.
       if (isHeader && holdsSystemKeys(bytes)) return;
       isHeader = false;
@@ -167,7 +229,7 @@ export class BackupSource {
     const { stateMachine, userStore } = this.#deps;
     if (!(await userStore.hasMetaRows())) return;
     if (streamPinned !== undefined) yield* streamPinned();
-    else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#raftSnapshots.streamSnapshot(META_GROUP);
+    else if (stateMachine.keyRange(META_GROUP)?.system === true) yield* this.#streamApplied(META_GROUP);
     else throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the first split yet');
   }
 
@@ -191,14 +253,19 @@ export class BackupSource {
   }
 
   /** Streams one shard, chunk by chunk, from the node that holds its read snapshot. */
-  async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
+  async *#streamRemoteShard(
+    snapshotId: number,
+    group: number,
+    node: number,
+    content: Uint8Array = EMPTY_BYTES,
+  ): ByteStream {
     // A random non-zero id, by which the other node recognizes the requests of this transfer.
     const backupId = 1 + Math.floor(this.#deps.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isComplete = false;
     try {
       for (let chunkIndex = 0; ; chunkIndex++) {
         const reply = await this.#fetchChunk(
-          encodeBackupRequest({ backupId, node, chunkIndex, crossShardSnapshotId: snapshotId }, group),
+          encodeBackupRequest({ backupId, node, chunkIndex, crossShardSnapshotId: snapshotId, content }, group),
           chunkIndex,
         );
         isComplete = reply.data.length === 0;

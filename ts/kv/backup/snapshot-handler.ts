@@ -35,13 +35,18 @@ export class SnapshotHandler {
    * @param snapshotId - If nonzero, the cross-shard snapshot (a pinned point-in-time view of several shards) to read
    *   from. It is opened through the meta group, the metadata group that every node has, so this works even after
    *   `group` has left this node.
+   * @param content - What to read; see proto/backup-content.ts.
    * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */
-  async *streamSnapshot(group: number, snapshotId = 0): AsyncGenerator<Uint8Array, void, undefined> {
+  async *streamSnapshot(
+    group: number,
+    snapshotId: number,
+    content: Uint8Array,
+  ): AsyncGenerator<Uint8Array, void, undefined> {
     const files = this.#provider.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-    const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group }));
+    const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId, group, content }));
     try {
       for (;;) {
         const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));

@@ -49,7 +49,10 @@ export interface SnapshotFiles {
    * @param source - If given, the stream instead contains the state of shard `group` in the cross-shard snapshot
    *   `snapshotId`, a point-in-time view of several shards.
    */
-  openStream(done: Callback<number>, source?: { readonly snapshotId: number; readonly group: number }): void;
+  openStream(
+    done: Callback<number>,
+    source?: { readonly snapshotId: number; readonly group: number; readonly content: Uint8Array },
+  ): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
   readStream(stream: number, done: Callback<Uint8Array>): void;
   /** Must be called for every opened stream. */

@@ -42,8 +42,11 @@ export class StorageSnapshotFiles implements SnapshotFiles {
    * Opens a stream of `group`'s state for a backup, and passes the stream id to `done`. `snapshotId` selects a
    * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is zero.
    */
-  openStream(done: Callback<number>, { snapshotId, group } = { snapshotId: 0, group: this.#groupId }): void {
-    this.#store.openStream(group, snapshotId, this.#tagFor(done, readU32));
+  openStream(
+    done: Callback<number>,
+    { snapshotId, group, content } = { snapshotId: 0, group: this.#groupId, content: new Uint8Array(0) as Uint8Array },
+  ): void {
+    this.#store.openStream(group, snapshotId, this.#tagFor(done, readU32), content);
   }
 
   readStream(stream: number, done: Callback<Uint8Array>): void {

@@ -4,13 +4,14 @@
 use std::fmt::{Display, Write};
 use std::path::Path;
 
+use super::backup_chain::is_incremental;
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, SNAPSHOT_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::identity::{Hex, Identity};
 use super::os_error::{io_error, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::{Reader, snapshot_key_from_name};
-use crate::store::{inspect_store, is_valid_row};
+use crate::store::{IncrementReader, inspect_store, is_valid_row};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
 
@@ -73,8 +74,13 @@ fn json_array(items: impl Iterator<Item = String>) -> String {
 /// Describes a file that holds one snapshot, or the snapshots of several shards.
 fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
     let mut shards = Reader::open_all(fs, path)?;
-    let defect_text =
-        find_backup_defect(&shards).map_or_else(String::new, |defect| defect.to_string());
+    let defect_text = match find_backup_defect(&shards) {
+        Some(defect) => defect.to_string(),
+        None if is_incremental(&mut shards[0])? => {
+            "it has only the changes since an earlier backup".to_owned()
+        }
+        None => String::new(),
+    };
     let mut object = match &mut shards[..] {
         [single] => inspect_snapshot(single)?,
         shards => {
@@ -96,7 +102,11 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
 fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let (mut sessions, mut keys) = (0u64, 0u64);
     let mut largest_value_bytes = 0;
+    let mut increment = is_incremental(reader)?.then(IncrementReader::default);
     let verified = reader.verify_all(&mut |(key, value)| {
+        if let Some(increment) = &mut increment {
+            return increment.accept(key, value);
+        }
         let is_valid = is_valid_row(key, value);
         // The first key byte is the row kind (see store/db/keys.rs): 3 is client data, and 2 is a
         // client session. A session has several rows, so count only its one head row ('h').
@@ -138,6 +148,9 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .raw_field("keys", keys)
         .raw_field("sessions", sessions)
         .raw_field("largestValueBytes", largest_value_bytes);
+    if let Some(time_ms) = header.created_at_ms() {
+        object.raw_field("createdAtMs", time_ms);
+    }
     Ok(object)
 }
 

@@ -21,6 +21,7 @@
 
 mod apply;
 mod apply_queue;
+mod backup_chain;
 mod bit_rot;
 mod cause;
 mod clock;
@@ -56,6 +57,7 @@ mod snapshots;
 mod split;
 mod unsafe_recovery;
 
+pub use self::backup_chain::BackupChain;
 pub use self::bit_rot::inject_bit_rot;
 pub use self::cause::{BackupDefect, Cause};
 pub use self::completions::{Notify, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES};
@@ -74,7 +76,8 @@ pub use self::memory_disk::{
 pub use self::open::GroupRecovery;
 pub use self::options::{Compression, Options};
 pub use self::reads::{ReadOutcome, ReadRequest};
-pub use self::restore::restore_data_dir;
+pub use self::restore::{Locks, restore_data_dir};
 pub use self::snapshots::catalog::SnapshotInfo;
 pub use self::snapshots::manager::SnapshotRequest;
+pub use self::snapshots::stream::StreamContent;
 pub use self::unsafe_recovery::recover_data_dir;

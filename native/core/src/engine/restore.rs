@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::cause::Cause;
+use super::backup_chain::BackupChain;
 use super::data_dir::{
     IDENTITY_FILE, LOCK_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR, create_dir_durably,
     remove_restore_marker,
@@ -30,7 +30,6 @@ use super::memory_disk;
 use super::open::open_store;
 use super::options::Options;
 use super::os_error::io_error;
-use super::snapshots::backup::find_backup_defect;
 use super::snapshots::log_base::{applied_position_of, key_range_of};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
 use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store, is_valid_row};
@@ -44,16 +43,24 @@ const REVISIONS_SKIPPED: u64 = 1 << 32;
 /// half of that range is left for the new cluster.
 const BACKUP_REVISION_LIMIT: u64 = 1 << 52;
 
-/// Restores the backup `file` into `options.dir`, which must be missing or empty. The node gets the
+/// What a restore does with distributed locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Locks {
+    Keep,
+    Drop,
+}
+
+/// Restores a backup `chain` into `options.dir`, which must be missing or empty. The node gets the
 /// ids in `options` and the Raft configuration `conf`. The backup's shards are merged into the meta
 /// group, the only Raft group of a new cluster. Blocks the calling thread.
 ///
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
 pub fn restore_data_dir(
-    file: &Path,
+    chain: BackupChain<'_>,
     conf: Vec<u8>,
     deadlines: Deadlines,
+    locks: Locks,
     options: Options,
 ) -> Result<(), EngineError> {
     // The bootstrap id is a hash of the new cluster's name and initial members.
@@ -64,38 +71,34 @@ pub fn restore_data_dir(
         ));
     }
     let fs = file_system_for(&options)?;
-    let mut shards = Reader::open_all(&*fs, file)?;
-    for shard in &mut shards {
-        shard.verify_all(&mut |(key, value)| is_valid_row(key, value))?;
-    }
-    check_backup_complete(&shards, file)?;
+    let headers = chain.verify(&*fs)?;
     // The merged state gets the highest index, term and revision of any shard.
-    let applied = shards
-        .iter()
-        .map(|shard| applied_position_of(shard.header()));
+    let applied = headers.iter().map(applied_position_of);
     check_restorable(
         applied
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default(),
         &conf,
-        file,
+        chain.full,
     )?;
-    // The first snapshot's id also identifies the backup. Nodes that were restored with different
-    // `deadlines` have different data, so they get different ids and cannot form one cluster.
-    let mut origin_id = shards[0].header().id;
-    origin_id[15] ^= u8::from(deadlines == Deadlines::Remaining);
+    // The id of the last file's first snapshot identifies the backup. Nodes that were restored with
+    // different options have different data, so they get different ids and cannot form one cluster.
+    let mut origin_id = headers[0].id;
+    origin_id[15] ^=
+        u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
     create_cluster_dir(options, origin_id, |store| {
         // Staged state is a set of rows that no group uses yet. Each shard is loaded as a temporary
         // group. These groups all store their client keys in the keyspace (RocksDB key prefix) of
         // `merged`, which the meta group finally takes over.
         let merged = store.create_staged_state();
-        for shard in &mut shards {
-            let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
-            // Only the meta group's own rows, such as the user accounts, are kept.
-            let staged = store.stage_shard_for_merge(&merged, &key_range, group == META_GROUP);
-            load_snapshot(store, group, &staged?, shard)?;
+        match chain.increments {
+            [] => load_full_backup(store, &merged, Reader::open_all(&*fs, chain.full)?)?,
+            _ => chain.load(&*fs, &headers, store, &merged)?,
         }
         store.merge_shards(META_GROUP, &merged, deadlines)?;
+        if locks == Locks::Drop {
+            store.replay_backup(&merged).drop_locks()?;
+        }
         Ok(conf)
     })
 }
@@ -107,19 +110,18 @@ fn file_system_for(options: &Options) -> Result<Arc<dyn FileSystem>, EngineError
     })
 }
 
-/// Checks that the snapshots cover every key exactly once.
-fn check_backup_complete(shards: &[Reader], source: &Path) -> Result<(), EngineError> {
-    let Some(defect) = find_backup_defect(shards) else {
-        return Ok(());
-    };
-    Err(EngineError::detailed(
-        ErrorCode::DataDamaged,
-        &format!("cannot restore {}", source.display()),
-        &format!("the backup is incomplete: {defect}"),
-        "use another backup",
-        "nothing was changed",
-    )
-    .with_cause(Cause::InvalidBackup(defect)))
+fn load_full_backup(
+    store: &Store,
+    merged: &StagedState,
+    shards: Vec<Reader>,
+) -> Result<(), EngineError> {
+    for mut shard in shards {
+        let (group, key_range) = (shard.header().group, key_range_of(shard.header()));
+        // Only the meta group's own rows, such as the user accounts, are kept.
+        let staged = store.stage_shard_for_merge(merged, &key_range, group == META_GROUP);
+        load_snapshot(store, group, &staged?, &mut shard)?;
+    }
+    Ok(())
 }
 
 /// Checks that a new cluster can start from this state with the configuration `conf`. `source` is

@@ -73,7 +73,30 @@ pub struct Header {
     pub system: bool,
 }
 
+/// As in a UUID, the high four bits of this byte of an id are its version.
+const ID_VERSION_OFFSET: usize = 6;
+const ID_VERSION_RANDOM: u8 = 4;
+/// The bytes before the version are a Unix time in milliseconds, big-endian.
+const ID_VERSION_TIMED: u8 = 7;
+
 impl Header {
+    /// Returns the Unix time at which a backup was made, or `None` for a Raft snapshot.
+    pub fn created_at_ms(&self) -> Option<u64> {
+        let time_ms = u128::from_be_bytes(self.id) >> (128 - 8 * ID_VERSION_OFFSET);
+        (self.id[ID_VERSION_OFFSET] >> 4 == ID_VERSION_TIMED).then_some(time_ms as u64)
+    }
+
+    /// Stores the result of `created_at_ms` in the id.
+    pub fn with_created_at_ms(mut self, time_ms: Option<u64>) -> Header {
+        if let Some(time_ms) = time_ms {
+            self.id[..ID_VERSION_OFFSET]
+                .copy_from_slice(&time_ms.to_be_bytes()[8 - ID_VERSION_OFFSET..]);
+        }
+        let version = time_ms.map_or(ID_VERSION_RANDOM, |_| ID_VERSION_TIMED);
+        self.id[ID_VERSION_OFFSET] = (version << 4) | (self.id[ID_VERSION_OFFSET] & 0x0f);
+        self
+    }
+
     pub(super) fn encoded_len(&self) -> usize {
         let variable_bytes = self.conf.len() + self.start.len() + self.end.len();
         HEADER_BYTES_MIN + variable_bytes.next_multiple_of(8)

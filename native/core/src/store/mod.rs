@@ -10,6 +10,7 @@
 //! - `read`: point reads and range scans.
 //! - `txn`: cross-shard transactions.
 //! - `watch`: the change log, from which watches are served.
+//! - `backup`: incremental backups, which are made from the change log.
 //! - `expiry`: keys with a time to live.
 //! - `shard`: a replica's state as a whole: its key range, Raft snapshots, splits and removal.
 //! - `db`: RocksDB's configuration, the layout of its keys, flushes and compactions.
@@ -29,6 +30,7 @@
 //! the same way.
 
 mod apply;
+mod backup;
 mod db;
 mod encode;
 mod error;
@@ -43,6 +45,9 @@ mod watch;
 
 pub use apply::cost::CallLimits;
 pub use apply::executor::ApplyMode;
+pub use backup::export::{IncrementExport, backup_position};
+pub use backup::replay::BackupReplay;
+pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predecessor};
 pub use db::inspect::{StoredGroup, inspect_store};
 pub use db::memory_disk::MemoryDisk;
 pub use db::options::{Compression, StoreLimits, StoreOptions};

@@ -34,6 +34,7 @@ use super::apply::cost::CallLimits;
 use super::apply::executor::Executor;
 use super::apply::overlay::{Overlay, Value};
 use super::apply::staged_data::StoredRows;
+use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
@@ -534,6 +535,11 @@ impl Store {
         }
         self.flusher.count_write(&batch);
         self.database.write(batch.finish(), /* no_slowdown */ false)
+    }
+
+    /// Returns a writer of backups into `staged`. Nothing else may be writing to the store.
+    pub fn replay_backup(&self, staged: &StagedState) -> BackupReplay<'_> {
+        BackupReplay::new(&self.database, staged)
     }
 
     /// Schedules the deletion of a staged state that will not be installed.

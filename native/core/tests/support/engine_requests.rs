@@ -375,6 +375,7 @@ impl TestEngine {
             SnapshotRequest::OpenStream {
                 group,
                 cross_shard_snapshot_id,
+                content: eraft_core::engine::StreamContent::Snapshot,
             },
             tag,
         )

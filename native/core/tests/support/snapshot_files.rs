@@ -6,7 +6,9 @@
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
-use eraft_core::engine::{EngineError, SnapshotInfo, recover_data_dir, restore_data_dir};
+use eraft_core::engine::{
+    BackupChain, EngineError, Locks, SnapshotInfo, recover_data_dir, restore_data_dir,
+};
 use eraft_core::snapshot::{Header, SnapshotId, snapshot_name, verify};
 use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
@@ -50,10 +52,14 @@ impl DataDir {
     pub fn restore_backup_file(&self) -> Result<(), EngineError> {
         let conf = NEW_RAFT_CONF.to_vec();
         restore_data_dir(
-            Path::new(BACKUP_PATH),
+            BackupChain {
+                full: Path::new(BACKUP_PATH),
+                increments: &[],
+            },
             conf,
             // A key with a TTL keeps the Unix time at which it expires, however old the backup is.
             Deadlines::Absolute,
+            Locks::Keep,
             self.options.clone(),
         )
     }

@@ -11,6 +11,7 @@ import * as flatbuffers from 'flatbuffers';
  * node: the node that creates the backup. Zero in the first request, which selects the node that receives it.
  * chunk_index: counts from 0. The last index may be repeated if its response was lost. 2^32 - 1 ends the backup.
  * cross_shard_snapshot: used between nodes, to fetch one shard of the cross-shard snapshot with this id.
+ * content: what to read from that shard. See docs/internals/snapshot-format.md.
  */
 export class BackupRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -50,8 +51,23 @@ crossShardSnapshot():bigint {
   return offset ? this.bb!.readUint64(this.bb_pos + offset) : BigInt('0');
 }
 
+content(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+contentLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+contentArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 12);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startBackupRequest(builder:flatbuffers.Builder) {
-  builder.startObject(4);
+  builder.startObject(5);
 }
 
 static addBackup(builder:flatbuffers.Builder, backup:bigint) {
@@ -70,17 +86,34 @@ static addCrossShardSnapshot(builder:flatbuffers.Builder, crossShardSnapshot:big
   builder.addFieldInt64(3, crossShardSnapshot, BigInt('0'));
 }
 
+static addContent(builder:flatbuffers.Builder, contentOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(4, contentOffset, 0);
+}
+
+static createContentVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startContentVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
+}
+
 static endBackupRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, node:number, chunkIndex:number, crossShardSnapshot:bigint):flatbuffers.Offset {
+static createBackupRequest(builder:flatbuffers.Builder, backup:bigint, node:number, chunkIndex:number, crossShardSnapshot:bigint, contentOffset:flatbuffers.Offset):flatbuffers.Offset {
   BackupRequest.startBackupRequest(builder);
   BackupRequest.addBackup(builder, backup);
   BackupRequest.addNode(builder, node);
   BackupRequest.addChunkIndex(builder, chunkIndex);
   BackupRequest.addCrossShardSnapshot(builder, crossShardSnapshot);
+  BackupRequest.addContent(builder, contentOffset);
   return BackupRequest.endBackupRequest(builder);
 }
 }

@@ -174,6 +174,7 @@ impl Creator {
             end,
             system,
         }
+        .with_created_at_ms(None)
     }
 
     /// Generates an id that is unique across nodes, restarts and snapshots. `mix` is a

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::catalog::{Catalog, SnapshotInfo};
+use super::stream::StreamContent;
 use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
@@ -28,6 +29,7 @@ pub enum SnapshotRequest {
     OpenStream {
         group: u32,
         cross_shard_snapshot_id: u64,
+        content: StreamContent,
     },
     /// Reads the next bytes of a stream.
     ReadStream { stream_id: u32 },

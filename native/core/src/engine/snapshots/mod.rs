@@ -29,6 +29,6 @@ pub(super) mod log_base;
 pub(super) mod manager;
 pub(super) mod receive;
 pub(super) mod remove;
-mod stream;
+pub(super) mod stream;
 mod task;
 pub(super) mod worker;

@@ -12,13 +12,89 @@
 
 use std::sync::Arc;
 
+use crate::bytes::u64_at;
 use crate::engine::completions::CompletionQueues;
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::snapshot::{Encoder, Header};
-use crate::store::Export;
+use crate::store::{Export, IncrementExport, Predecessor, backup_position};
 
 /// Maximum number of open streams. Each one keeps RocksDB from discarding overwritten data.
 const STREAMS_MAX: usize = 8;
+
+/// What a stream reads from a group. `time_ms` is the Unix time that the backup records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamContent {
+    Snapshot,
+    FullBackup {
+        time_ms: u64,
+    },
+    IncrementalBackup {
+        time_ms: u64,
+        since: Predecessor,
+    },
+    /// Only the position from which a later incremental backup can continue.
+    Position,
+}
+
+impl StreamContent {
+    /// ts/proto/backup-content.ts has the layouts, and the encoders.
+    pub fn decode(bytes: &[u8]) -> Result<StreamContent, EngineError> {
+        let content = match bytes {
+            [] => Some(StreamContent::Snapshot),
+            [1, time @ ..] if time.len() == 8 => Some(StreamContent::FullBackup {
+                time_ms: u64_at(time, 0),
+            }),
+            [2, rest @ ..] => rest.get(8..).and_then(Predecessor::decode).map(|since| {
+                StreamContent::IncrementalBackup {
+                    time_ms: u64_at(rest, 0),
+                    since,
+                }
+            }),
+            [3] => Some(StreamContent::Position),
+            _ => None,
+        };
+        content.ok_or_else(|| {
+            EngineError::bad_request("the content of the backup request is malformed")
+        })
+    }
+}
+
+enum RowSource {
+    All(Export),
+    Changed(IncrementExport),
+}
+
+/// Appends the first bytes of a stream to `out`, and returns the source of the others.
+fn begin(
+    content: StreamContent,
+    header: Header,
+    export: Export,
+    out: &mut Vec<u8>,
+) -> Result<Option<(RowSource, Encoder)>, EngineError> {
+    let (rows, time_ms) = match content {
+        StreamContent::Snapshot => (RowSource::All(export), None),
+        StreamContent::FullBackup { time_ms } => {
+            (RowSource::All(export.without_change_log()), Some(time_ms))
+        }
+        StreamContent::IncrementalBackup { time_ms, since } => {
+            let changes = IncrementExport::new(export.into_snapshot(), since)?;
+            (RowSource::Changed(changes), Some(time_ms))
+        }
+        StreamContent::Position => {
+            let (at, is_recording) = backup_position(&export.into_snapshot())?;
+            out.extend(header.cluster_id);
+            out.extend(
+                [at.index, at.change_log, at.idempotency_queue]
+                    .map(u64::to_le_bytes)
+                    .concat(),
+            );
+            out.push(is_recording.into());
+            return Ok(None);
+        }
+    };
+    let encoder = Encoder::begin(&header.with_created_at_ms(time_ms), out)?;
+    Ok(Some((rows, encoder)))
+}
 
 struct Stream {
     id: u32,
@@ -29,7 +105,7 @@ struct Stream {
     header: Option<Vec<u8>>,
     /// The source and the encoder of the remaining rows. `None` once the whole snapshot has been
     /// read.
-    remaining: Option<(Export, Encoder)>,
+    remaining: Option<(RowSource, Encoder)>,
 }
 
 /// The snapshots that are being streamed to backup readers.
@@ -44,17 +120,18 @@ impl Streams {
     pub(super) fn open(
         &mut self,
         id: u32,
-        header: &Header,
+        content: StreamContent,
+        header: Header,
         export: Export,
         completions: Arc<CompletionQueues>,
     ) -> Result<(), EngineError> {
         let mut bytes = Vec::new();
-        let encoder = Encoder::begin(header, &mut bytes)?;
+        let remaining = begin(content, header, export, &mut bytes)?;
         self.0.push(Stream {
             id,
             completions,
             header: Some(bytes),
-            remaining: Some((export, encoder)),
+            remaining,
         });
         Ok(())
     }
@@ -74,7 +151,11 @@ impl Streams {
         let mut bytes = Vec::new();
         // `add_row` returns true when the chunk is full, which pauses `visit_rows` until the next
         // `read_next`. `visit_rows` returns true once it has visited all rows.
-        let is_done = export.visit_rows(&mut |key, value| encoder.add_row(key, value))?;
+        let mut add_row = |key: &[u8], value: &[u8]| encoder.add_row(key, value);
+        let is_done = match &mut export {
+            RowSource::All(rows) => rows.visit_rows(&mut add_row)?,
+            RowSource::Changed(rows) => rows.visit_rows(&mut add_row)?,
+        };
         if is_done {
             encoder.finish(&mut bytes);
         } else {

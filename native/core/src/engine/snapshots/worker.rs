@@ -10,7 +10,7 @@ use super::install::{InstallTask, Installer};
 use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
 use super::remove::{RemoveTask, Remover};
-use super::stream::Streams;
+use super::stream::{StreamContent, Streams};
 use super::task::{StepOutcome, busy_error};
 use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::error::EngineError;
@@ -243,8 +243,14 @@ impl SnapshotWorker {
             SnapshotRequest::OpenStream {
                 group,
                 cross_shard_snapshot_id,
+                content,
             } => {
-                let id = self.open_stream(group, cross_shard_snapshot_id, &responder.completions);
+                let id = self.open_stream(
+                    group,
+                    cross_shard_snapshot_id,
+                    content,
+                    &responder.completions,
+                );
                 return responder.respond(id.map(u32::to_le_bytes));
             }
             SnapshotRequest::ReadStream { stream_id } => {
@@ -307,6 +313,7 @@ impl SnapshotWorker {
         &mut self,
         group: u32,
         cross_shard_snapshot_id: u64,
+        content: StreamContent,
         completions: &Arc<CompletionQueues>,
     ) -> Result<u32, EngineError> {
         if cross_shard_snapshot_id == 0 && matches!(self.task_of(group), Some(Task::Install(_))) {
@@ -322,7 +329,7 @@ impl SnapshotWorker {
         self.started_count += 1;
         let id = self.started_count as u32;
         self.streams
-            .open(id, &header, export, completions.clone())?;
+            .open(id, content, header, export, completions.clone())?;
         Ok(id)
     }
 

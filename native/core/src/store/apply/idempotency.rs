@@ -54,17 +54,21 @@ const ROW_COST: usize = 1024;
 #[derive(Clone, Copy, Default)]
 pub(in crate::store) struct IdempotencyTotals {
     pub bytes: u64,
-    first_position: u64,
-    next_position: u64,
+    pub first_position: u64,
+    pub next_position: u64,
 }
 
 impl IdempotencyTotals {
     pub fn load(database: &Database, keyspace: u32) -> Result<IdempotencyTotals, StoreError> {
         let key = [&group_prefix(keyspace), IDEMPOTENCY_TOTALS_KEY].concat();
-        let Some(row) = database.get(&key, &database.disk_options)? else {
+        IdempotencyTotals::from_row(database.get(&key, &database.disk_options)?.as_deref())
+    }
+
+    pub fn from_row(row: Option<&[u8]>) -> Result<IdempotencyTotals, StoreError> {
+        let Some(row) = row else {
             return Ok(IdempotencyTotals::default());
         };
-        let stored = StoredValue::parse(&row)?;
+        let stored = StoredValue::parse(row)?;
         if !is_valid_idempotency_row(IDEMPOTENCY_TOTALS_KEY, stored.bytes) {
             return Err(damaged());
         }
@@ -206,10 +210,25 @@ pub(in crate::store) fn is_valid_idempotency_row(key: &[u8], bytes: &[u8]) -> bo
     }
 }
 
-/// Returns the range of the rows whose number is an expiry time.
-pub(in crate::store) fn queue_row_range(group_keyspace: u32) -> RowRange {
+/// Returns a range of the queue. The number of these rows is an expiry time.
+pub(in crate::store) fn queue_row_range_from(group_keyspace: u32, first_position: u64) -> RowRange {
     let row_key = |position| [&group_prefix(group_keyspace)[..], &queue_key(position)].concat();
-    (row_key(0), row_key(u64::MAX))
+    (row_key(first_position), row_key(u64::MAX))
+}
+
+/// Returns the range of the rows with the users' sizes.
+pub(in crate::store) fn user_row_range(group_keyspace: u32) -> RowRange {
+    let row_key = |hash: &[u8]| [&group_prefix(group_keyspace)[..], USER_TAG, hash].concat();
+    (row_key(&[]), row_key(&[u8::MAX; HASH_BYTES + 1]))
+}
+
+/// Returns the keys of the entry and of the user to which a row of the queue refers.
+pub(in crate::store) fn queued_row_keys(row: &[u8]) -> Result<[Vec<u8>; 2], StoreError> {
+    let id = StoredValue::parse(row)?
+        .bytes
+        .get(..ID_BYTES)
+        .ok_or_else(damaged)?;
+    Ok([entry_key(id), user_key(id)])
 }
 
 fn entry_key(id: &[u8]) -> Vec<u8> {

@@ -95,6 +95,17 @@ impl ReadSnapshot {
         add_pending_rows(&descriptor.txn_locks, chunk, keyspace, rows)
     }
 
+    /// Returns the pending rows whose RocksDB key is at least `from`.
+    pub(in crate::store) fn pending_rows_from(
+        &self,
+        from: Vec<u8>,
+    ) -> impl Iterator<Item = (&Vec<u8>, &Option<Vec<u8>>)> {
+        self.pending_rows
+            .as_ref()
+            .map(|rows| rows.range(from..))
+            .unwrap_or_default()
+    }
+
     /// Returns the row of a client's key, given the row that RocksDB has for it.
     #[inline]
     pub(super) fn visible_row<'r>(

@@ -3,7 +3,9 @@
 
 use rocksdb::ReadOptions;
 
-use crate::store::db::keys::{KEYSPACE_ID_BYTES, RowRange, change_log_page_range};
+use crate::store::db::keys::{
+    CHANGE_LOG_HEAD_TAG, KEYSPACE_ID_BYTES, RowRange, change_log_page_range, tagged_row_range,
+};
 use crate::store::read::read_snapshot::ReadSnapshot;
 use crate::store::{AppliedPosition, KeyRange, StoreError};
 
@@ -26,6 +28,20 @@ impl Export {
             snapshot,
             remaining_ranges,
         }
+    }
+
+    /// Leaves out the change log, for which a restored cluster has no use.
+    pub fn without_change_log(mut self) -> Export {
+        let descriptor = self.snapshot.descriptor();
+        let [(group_start, _), data_rows, timers] = descriptor.row_ranges();
+        // The head and the pages are the last of the group's rows.
+        let (head, _) = tagged_row_range(descriptor.group_keyspace.id(), CHANGE_LOG_HEAD_TAG);
+        self.remaining_ranges = vec![timers, data_rows, (group_start, head)];
+        self
+    }
+
+    pub fn into_snapshot(self) -> ReadSnapshot {
+        self.snapshot
     }
 
     /// Returns how far the exported state has applied the Raft log.

@@ -10,7 +10,7 @@
 //! entry would let its request run again.
 
 use super::published::PublishedGroups;
-use crate::store::apply::idempotency::queue_row_range;
+use crate::store::apply::idempotency::queue_row_range_from;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_prefix, group_prefix,
@@ -89,7 +89,7 @@ fn rebase_idempotency_keys(
     ttl_shift_ms: u64,
 ) -> Result<(), StoreError> {
     let keyspace = snapshot.descriptor().group_keyspace.id();
-    let mut rows = snapshot.iterator(queue_row_range(keyspace));
+    let mut rows = snapshot.iterator(queue_row_range_from(keyspace, 0));
     let mut batch = WriteBatchBuilder::default();
     while ttl_shift_ms > 0 && rows.item().is_some() {
         batch.start();

@@ -5,8 +5,8 @@
 //! replicated clock that each Raft entry carries. The pages have their own column family (see
 //! `db/change_log_family.rs`).
 //!
-//! Changes are recorded only while watchers keep calling `extend_recording`, so a group without
-//! watchers pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
+//! Changes are recorded only while watchers or a continuous backup keep calling `extend_recording`,
+//! so any other group pays nothing. The *retention period* is `CHANGE_LOG_RETENTION_MS`.
 //!
 //! SAFETY: a watcher never misses a change silently.
 //! Claim:   if a position is at or above `floor`, the oldest readable position, then the log
@@ -37,7 +37,7 @@ pub(in crate::store) const CHANGE_HEADER_BYTES: usize = size_of::<ChangeHeader>(
 const NO_CHANGE_BEGINS: u16 = u16::MAX;
 
 /// A flag in `ChangeHeader.kind`: an expiry time follows the value.
-pub(super) const HAS_TTL: u8 = 1 << 7;
+const HAS_TTL: u8 = 1 << 7;
 
 /// The values of `ChangeHeader.kind`.
 pub(in crate::store) mod change {
@@ -67,11 +67,38 @@ pub(in crate::store) struct Change<'c> {
     pub revision: u64,
     pub key: &'c [u8],
     pub value: &'c [u8],
-    /// `NEVER`, except in a put of a key with a TTL.
+    /// `NEVER`, except in a put or touch of a key with a TTL.
     pub expires_at: u64,
 }
 
+fn header_of(encoded: &[u8]) -> ChangeHeader {
+    ChangeHeader(*encoded.first_chunk().expect("the caller has read a header"))
+}
+
 impl Change<'_> {
+    /// Returns the length of the change whose header begins `bytes`, if it belongs at `position`.
+    pub fn length_at(bytes: &[u8], position: u64) -> Option<usize> {
+        let header = header_of(bytes);
+        let expiry_length = usize::from(header.kind() & HAS_TTL != 0) * size_of::<u64>();
+        let length = usize::from(header.key_length()) + header.value_length() as usize;
+        (header.position() == position).then_some(CHANGE_HEADER_BYTES + length + expiry_length)
+    }
+
+    /// `encoded` must have the length that `length_at` returned.
+    pub fn from_encoded(encoded: &[u8]) -> Change<'_> {
+        let header = header_of(encoded);
+        let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
+        let (value, expiry) = rest.split_at(header.value_length() as usize);
+        Change {
+            kind: header.kind() & !HAS_TTL,
+            cause: header.cause(),
+            revision: header.revision(),
+            key,
+            value,
+            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
+        }
+    }
+
     pub fn encoded_len(&self) -> usize {
         CHANGE_HEADER_BYTES + self.key.len() + self.value.len() + expiry_bytes(self.expires_at)
     }
@@ -130,6 +157,11 @@ impl ChangeLogHead {
                 "the head row of the change log is malformed",
             )),
         }
+    }
+
+    #[inline]
+    pub fn is_recording(&self) -> bool {
+        self.record_until != 0
     }
 
     fn encode(&self) -> [[u8; 8]; 5] {
@@ -230,7 +262,7 @@ impl ChangeLog {
 
     #[inline]
     pub fn is_recording(&self) -> bool {
-        self.head.record_until != 0
+        self.head.is_recording()
     }
 
     /// Keeps recording on for one retention period after `time`. Returns the position of the next
@@ -382,7 +414,7 @@ impl ChangeCapture<'_> {
             let (kind, value, expires_at) = match overlay.value_bytes(write.value) {
                 None => (change::DELETE, &[][..], NEVER),
                 // A touch changes only the key's TTL.
-                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..], NEVER),
+                Some(_) if write.is_ttl_only => (change::TOUCH, &[][..], write.expires_at),
                 Some(value) => (change::PUT, value, write.expires_at),
             };
             let change = Change {

@@ -17,7 +17,7 @@
 use flatbuffers::FlatBufferBuilder;
 
 use super::change_log::{
-    CHANGE_HEADER_BYTES, Change, ChangeLogHead, HAS_TTL, STORED_PAGE_BYTES, change, parse_page,
+    CHANGE_HEADER_BYTES, Change, ChangeLogHead, STORED_PAGE_BYTES, change, parse_page,
 };
 use crate::command::ParsedChangeRequest;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -185,7 +185,10 @@ impl ChangePageBuilder<'_> {
         } else {
             change.value
         };
-        let expires_at = self.clock.to_log_time(change.expires_at);
+        let expires_at = match change.kind {
+            change::TOUCH => NEVER, // stored only for incremental backups
+            _ => self.clock.to_log_time(change.expires_at),
+        };
         let change = Change {
             value,
             expires_at,
@@ -252,28 +255,10 @@ impl<'v> ChangeLogReader<'v> {
 
     fn change_at(&mut self, position: u64) -> Result<Change<'_>, StoreError> {
         let header = self.read(position, CHANGE_HEADER_BYTES)?;
-        let header = fbs::ChangeHeader(
-            header
-                .try_into()
-                .expect("read() returns the requested length"),
-        );
-        let key_length = usize::from(header.key_length());
-        let value_length = header.value_length() as usize;
-        let expiry_length = usize::from(header.kind() & HAS_TTL != 0) * size_of::<u64>();
-        let length = CHANGE_HEADER_BYTES + key_length + value_length + expiry_length;
-        if header.position() != position || length > CHANGES_BYTES_MAX {
-            return Err(StoreError::HistoryLost);
-        }
-        let (key, rest) = self.read(position, length)?[CHANGE_HEADER_BYTES..].split_at(key_length);
-        let (value, expiry) = rest.split_at(value_length);
-        Ok(Change {
-            kind: header.kind() & !HAS_TTL,
-            cause: header.cause(),
-            revision: header.revision(),
-            key,
-            value,
-            expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
-        })
+        let length =
+            Change::length_at(header, position).filter(|length| *length <= CHANGES_BYTES_MAX);
+        let encoded = self.read(position, length.ok_or(StoreError::HistoryLost)?)?;
+        Ok(Change::from_encoded(encoded))
     }
 
     fn read(&mut self, position: u64, length: usize) -> Result<&[u8], StoreError> {

@@ -1,0 +1,214 @@
+//! Writes a chain of backups into a staged state, offline. Only one write batch is held in memory.
+//! Expiry times stay on the clock of each key's shard, until `merge.rs` converts them.
+
+use super::rows::{IncrementReader, Operation, is_tracked};
+use crate::store::apply::idempotency::{IdempotencyTotals, queue_row_range_from, queued_row_keys};
+use crate::store::db::database::Database;
+use crate::store::db::keys::{
+    IDEMPOTENCY_TOTALS_KEY, KIND_GROUP, NEVER, PREFIX_BYTES, Prefix, data_prefix, group_prefix,
+    locate_exported_row, timer_prefix, timer_row_range_between,
+};
+use crate::store::db::value::StoredValue;
+use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::expiry::clock::{ExpiryClock, is_lock_expiry};
+use crate::store::watch::change_log::{Change, change};
+use crate::store::{AppliedPosition, StagedState, StoreError};
+
+const BATCH_BYTES: usize = 1024 * 1024;
+
+pub struct BackupReplay<'s> {
+    database: &'s Database,
+    data_keyspace: u32,
+    group_keyspace: u32,
+    batch: WriteBatchBuilder,
+}
+
+impl<'s> BackupReplay<'s> {
+    pub(in crate::store) fn new(database: &'s Database, staged: &StagedState) -> Self {
+        BackupReplay {
+            database,
+            data_keyspace: staged.data_keyspace.id(),
+            group_keyspace: staged.group_keyspace.id(),
+            batch: WriteBatchBuilder::started(),
+        }
+    }
+
+    /// Adds a valid row of the full backup. Sessions and transaction locks are left out, because
+    /// they would be stale at the end of the chain, and so are the data rows of a `system` group.
+    pub fn add_full_row(
+        &mut self,
+        (key, value): (&[u8], &[u8]),
+        system: bool,
+    ) -> Result<(), StoreError> {
+        if is_tracked(key) && (!system || key[0] == KIND_GROUP) {
+            self.set_row(key, Some(value));
+        }
+        self.write_if_full()
+    }
+
+    /// Replays the next row of `reader`'s part of an incremental backup, which ends at `applied`.
+    pub fn add_increment_row(
+        &mut self,
+        reader: &mut IncrementReader,
+        (key, value): (&[u8], &[u8]),
+        applied: AppliedPosition,
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        let read = reader.read(key, value, &mut |operation| {
+            if result.is_ok() {
+                result = self.apply(operation, applied.clock());
+            }
+        });
+        read.ok_or_else(|| StoreError::corrupted("an incremental backup has a malformed row"))?;
+        result
+    }
+
+    /// Deletes the keys of distributed locks, and empties their wait queues.
+    pub fn drop_locks(&mut self) -> Result<(), StoreError> {
+        self.write()?;
+        let (data, timers) = (
+            data_prefix(self.data_keyspace),
+            timer_prefix(self.data_keyspace),
+        );
+        let mut rows = self
+            .database
+            .rows(timer_row_range_between(self.data_keyspace, &[], &[]));
+        while let Some((key, timer)) = rows.item() {
+            let (key, timer) = (&key[PREFIX_BYTES..], StoredValue::parse(timer)?);
+            if let Some(row) = self.read(&data, key)?
+                && is_lock_expiry(StoredValue::parse(&row)?.expires_at)
+            {
+                self.batch.delete(&data, key);
+                self.batch.delete(&timers, key);
+            } else if !timer.bytes.is_empty() {
+                self.batch.put_value(
+                    &timers,
+                    key,
+                    StoredValue {
+                        bytes: &[],
+                        ..timer
+                    },
+                );
+            }
+            rows.next();
+        }
+        rows.status()?;
+        self.write()
+    }
+
+    /// Writes the buffered rows. Must be called after the last row.
+    pub fn write(&mut self) -> Result<(), StoreError> {
+        if self.batch.count() > 0 {
+            self.database
+                .write(self.batch.finish(), /* no_slowdown */ false)?;
+            self.batch.start();
+        }
+        Ok(())
+    }
+
+    fn write_if_full(&mut self) -> Result<(), StoreError> {
+        match self.batch.bytes() < BATCH_BYTES {
+            true => Ok(()),
+            false => self.write(),
+        }
+    }
+
+    fn read(&mut self, prefix: &Prefix, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.write()?;
+        let row = self
+            .database
+            .get(&[prefix, key].concat(), &self.database.disk_options)?;
+        Ok(row.map(|row| row.to_vec()))
+    }
+
+    fn apply(&mut self, operation: Operation<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
+        match operation {
+            Operation::Change(change) => self.apply_change(change, clock)?,
+            Operation::Row(key, row) => {
+                if key.strip_prefix(&[KIND_GROUP]) == Some(IDEMPOTENCY_TOTALS_KEY) {
+                    self.trim_idempotency_table(IdempotencyTotals::from_row(row)?.first_position)?;
+                }
+                self.set_row(key, row);
+            }
+        }
+        self.write_if_full()
+    }
+
+    fn set_row(&mut self, key: &[u8], row: Option<&[u8]>) {
+        let (prefix, suffix) = locate_exported_row(key, self.data_keyspace, self.group_keyspace);
+        match row {
+            Some(row) => self.batch.put(&prefix, suffix, /* value_header */ &[], row),
+            None => self.batch.delete(&prefix, suffix),
+        }
+    }
+
+    fn apply_change(&mut self, next: Change<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
+        let (data, timers) = (
+            data_prefix(self.data_keyspace),
+            timer_prefix(self.data_keyspace),
+        );
+        let Change {
+            key,
+            revision,
+            expires_at,
+            value: bytes,
+            ..
+        } = next;
+        match next.kind {
+            change::PUT => self.batch.put_value(
+                &data,
+                key,
+                StoredValue {
+                    revision,
+                    expires_at,
+                    bytes,
+                },
+            ),
+            change::TOUCH => {
+                // The key is absent if the previous backup had its deletion as a pending row.
+                if let Some(row) = self.read(&data, key)? {
+                    self.batch.put_value(
+                        &data,
+                        key,
+                        StoredValue {
+                            expires_at,
+                            ..StoredValue::parse(&row)?
+                        },
+                    );
+                }
+            }
+            _ => self.batch.delete(&data, key),
+        }
+        if expires_at != NEVER {
+            self.batch
+                .put_value(&timers, key, StoredValue::timer(clock.deadline(expires_at)));
+        } else if next.kind != change::PUT {
+            self.batch.delete(&timers, key);
+        }
+        Ok(())
+    }
+
+    /// Deletes the entries before `first_position`, and the sizes of their users. The backup's later
+    /// rows have the sizes of all users that still have entries.
+    fn trim_idempotency_table(&mut self, first_position: u64) -> Result<(), StoreError> {
+        let prefix = group_prefix(self.group_keyspace);
+        let old_totals =
+            IdempotencyTotals::from_row(self.read(&prefix, IDEMPOTENCY_TOTALS_KEY)?.as_deref())?;
+        if first_position <= old_totals.first_position {
+            return Ok(());
+        }
+        let bounds = [old_totals.first_position, first_position];
+        let [from, end] =
+            bounds.map(|position| queue_row_range_from(self.group_keyspace, position).0);
+        let mut queue = self.database.rows((from, end));
+        while let Some((key, item)) = queue.item() {
+            self.batch.delete(&prefix, &key[PREFIX_BYTES..]);
+            for key in queued_row_keys(item)? {
+                self.batch.delete(&prefix, &key);
+            }
+            self.write_if_full()?;
+            queue.next();
+        }
+        Ok(queue.status()?)
+    }
+}
