@@ -92,6 +92,8 @@ export declare class Engine {
    * tracking off.
    */
   incarnation(): string
+  /** Returns true if the last process that opened the data directory did not close it. */
+  followsCrash(): boolean
   /** Returns true if the id is a past or current incarnation of this data directory. */
   hasIncarnation(incarnation: string): boolean
   /** Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation. */

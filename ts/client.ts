@@ -11,7 +11,9 @@ export type { TracedCall } from './base/tracing.js';
 export type {
   ChangeOptions,
   Cluster,
+  ClusterEvent,
   Configuration,
+  EventFilter,
   LeadOptions,
   NodeInfo,
   Rebuild,

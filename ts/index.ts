@@ -14,7 +14,9 @@ export type { TracedCall, TracedRequest } from './base/tracing.js';
 export type {
   ChangeOptions,
   Cluster,
+  ClusterEvent,
   Configuration,
+  EventFilter,
   LeadOptions,
   NodeInfo,
   Rebuild,

@@ -48,6 +48,7 @@ const HTTP_PERMISSIONS = {
   'GET /v1/openapi.json': [...READERS, 'monitor', 'other'],
   'GET /metrics': MONITORS,
   'GET /v1/status': MONITORS,
+  'GET /v1/events': MONITORS,
   'GET /v1/trend': MONITORS,
   'GET /v1/cluster/nodes': MONITORS,
   'GET /v1/cluster/shards': MONITORS,

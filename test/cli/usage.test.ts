@@ -29,6 +29,7 @@ const COMMANDS = [
   'txn',
   'lock',
   'status',
+  'events',
   'node',
   'shard',
   'bench',

@@ -30,6 +30,7 @@ const SAMPLE_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, coun
  * (`service`).
  */
 export class FakeNode implements ServedNode, ServedService {
+  readonly eventLog = { list: () => Promise.resolve([]) };
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER_ID;
   readonly nodeId = 7;

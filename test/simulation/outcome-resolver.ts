@@ -156,7 +156,8 @@ function* replayRecord(
   for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
     const length = view.getUint32(offset, true);
     const body = record.subarray(offset + BATCH_PREFIX_BYTES, offset + BATCH_PREFIX_BYTES + length);
-    const commands = decodeCommands(body);
+    // An `events` command has no revision.
+    const commands = decodeCommands(body).filter(({ kind }) => kind !== COMMAND.events);
     const { session, sequence } = decodeBatchSummary(body);
     const batch = `${context.group}/${batchId(session, sequence)}`;
     const isCrossShardBatch = commands.some(isCrossShard);

@@ -12,6 +12,7 @@ import { addClusterCommand } from './commands/cluster.js';
 import { addCompletionCommand } from './commands/completion.js';
 import { addDeleteCommand } from './commands/delete.js';
 import { addDoctorCommand } from './commands/doctor.js';
+import { addEventsCommand } from './commands/events.js';
 import { addInspectCommand } from './commands/inspect.js';
 import { addLockCommand } from './commands/lock.js';
 import { addNodeCommand } from './commands/node.js';
@@ -62,6 +63,7 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
   addLockCommand(program, io, run);
   addWatchCommand(program, io, run);
   addStatusCommand(program, io, run);
+  addEventsCommand(program, io, run);
   addDoctorCommand(program, io, run);
   addCheckCommand(program, io, run);
   addNodeCommand(program, io, run);

@@ -3,10 +3,10 @@
 import { inspect } from 'node:util';
 import { assertBytes, type Bytes, byteLength, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import { formatKey } from '../base/format-key.js';
 import { LIMITS } from '../base/limits.js';
 import { BYTES_CODEC, JSON_CODEC, UTF8_CODEC } from './codecs.js';
 import { createEntry } from './entry.js';
-import { formatKey } from './format-key.js';
 import type { Codec, Entry, KeyRange } from './key-value.js';
 import { BOUNDS, intersect, type Range, resolveRange } from './range.js';
 import { keyEmpty, keyTooLarge } from './size-errors.js';

@@ -42,6 +42,7 @@ const LOCAL_LIMITS: TransportLimits = {
  */
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
+  #isShared = false;
   #connection: LocalConnection | undefined;
   #sendCapacity: () => SendCapacity;
   #events: TransportEvents | undefined;
@@ -53,6 +54,13 @@ export class LocalTransport implements ClientTransport {
   constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
     this.#service = service;
     this.#sendCapacity = sendCapacity;
+  }
+
+  /** Returns the transport of a client that all users of a listener share; see `Requester.isShared`. */
+  static shared(service: FrameService, sendCapacity?: () => SendCapacity): LocalTransport {
+    const transport = new LocalTransport(service, sendCapacity);
+    transport.#isShared = true;
+    return transport;
   }
 
   /** Replaces the constructor's `sendCapacity`. Call it before `open`. */
@@ -69,6 +77,7 @@ export class LocalTransport implements ClientTransport {
     this.#events = events;
     if (this.#service === undefined || this.#connection !== undefined) return;
     this.#connection = new LocalConnection(events, this.#sendCapacity);
+    this.#connection.isShared = this.#isShared;
     events.onUp(LOCAL_LIMITS);
   }
 
@@ -152,6 +161,7 @@ export class LocalTransport implements ClientTransport {
  * earlier connection are dropped.
  */
 class LocalConnection {
+  isShared = false;
   alive = true;
   readonly #events: TransportEvents;
   readonly #sendCapacity: () => SendCapacity;

@@ -12,11 +12,11 @@
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { formatKey } from '../base/format-key.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
 import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError, type ClientLifecycle } from './call.js';
-import { formatKey } from './format-key.js';
 import type { Lock, LockOptions } from './key-value.js';
 import {
   createCommand,

@@ -2,7 +2,7 @@
 // missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
 
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
-import { formatKey } from '../client/format-key.js';
+import { formatKey } from '../base/format-key.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import { META_GROUP } from '../proto/frame.js';
 import { isDiverged } from '../proto/group-conf.js';

@@ -162,6 +162,8 @@ export class KvNode {
       // Earlier progress is not lost, because `MultiRaft` polls the storage engine in its first turn.
       storageEvents.on('progress', () => node.#multiRaft.requestTurn());
       await node.#multiRaft.start(node.service);
+      if (storage.incarnations.followsCrash)
+        node.service.eventLog.record({ type: 'crash', message: `node ${nodeId} restarted after an unclean shutdown` });
       return node;
     } catch (error) {
       await storage.close();
@@ -332,6 +334,9 @@ export class KvNode {
 
   async #close(transferLeadership: boolean): Promise<void> {
     for (const settle of this.#readyWaiters) settle(closedError(/* inDoubt */ false));
+    // Give the last events one turn to reach the log or the leader, but do not wait for their commit.
+    if (transferLeadership && this.service.eventLog.flush())
+      await new Promise<void>((resolve) => this.#clock.endOfTurn(resolve));
     if (transferLeadership) await this.transferLeadership();
     this.#multiRaft.returnLeases();
     this.#multiRaft.stop();

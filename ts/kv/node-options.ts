@@ -133,6 +133,8 @@ export interface KvNodeOptions {
   readonly environment?: Partial<Environment> | undefined;
   /** Gives a group's only voter a read lease even if leases are off, so that other threads can read linearizably. */
   readonly leasesSoleVoter?: boolean | undefined;
+  /** False for tests that count log entries: the node then adds nothing to the event log. Default: true. */
+  readonly recordsEvents?: boolean | undefined;
 }
 
 /** `progress` means that the storage engine has completed background work. */
@@ -155,6 +157,7 @@ export interface NodeSettings {
   readonly readLeaseMs: number | undefined;
   /** The settings for authentication and access control. */
   readonly users: UserOptions;
+  readonly recordsEvents: boolean;
   readonly clientAddress: string;
   readonly labels: Labels;
   readonly clock: Clock;
@@ -305,6 +308,8 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     build,
 openBackupTarget: options.environment?.openBackupTarget ?? openBackupTarget,
     users: resolveUserOptions(options),
+    // An application's own state machine has no interface for reading events.
+    recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',
     logger: tcpOptions.logger,
     tuning: { ...STORAGE_DEFAULTS, ...withoutUndefined(options.storage ?? {}) },
     inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,

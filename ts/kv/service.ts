@@ -21,6 +21,7 @@
 // - ts/kv/auth: users, authentication and authorization.
 // - ts/kv/admin: membership and shard placement requests.
 // - ts/kv/backup: backups and compaction requests.
+// - ts/kv/events: the cluster's event log.
 // - ts/kv/status: status and metrics.
 import type { EventEmitter } from 'node:events';
 import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
@@ -64,6 +65,10 @@ import { clusterKindOf } from './bootstrap-id.js';
 import { SnapshotCoordinator } from './cross-shard-snapshot/coordinator.js';
 import { CrossShardSnapshotHandler } from './cross-shard-snapshot/handler.js';
 import { SnapshotParticipant } from './cross-shard-snapshot/participant.js';
+import { ClusterEvents, recordingLogger } from './events/cluster-events.js';
+import type { RecordEvent } from './events/event.js';
+import { EventLog } from './events/event-log.js';
+import { RequestEvents } from './events/request-events.js';
 import { KeyExpiry } from './expiry.js';
 import { InternalClient } from './internal-client.js';
 import { LocalShards } from './local-shards.js';
@@ -147,6 +152,7 @@ export class KvService implements MultiRaftService {
   readonly access: AccessControl;
   /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotHandler;
+  readonly eventLog: EventLog;
   readonly cachedReads: CachedReads;
   readonly readRoutes: ReadRoutePublisher;
   readonly #deps: KvServiceDeps;
@@ -173,6 +179,7 @@ export class KvService implements MultiRaftService {
 readonly #continuousBackup: ContinuousBackup;
   readonly #placement: PlacementHandler;
   readonly #statusCollector: StatusCollector;
+  readonly #clusterEvents: ClusterEvents;
   readonly #readiness: Readiness;
   /** The parts that have periodic work, in the order in which they do it. */
   readonly #tickers: { tick(now: number): void }[];
@@ -181,7 +188,7 @@ readonly #continuousBackup: ContinuousBackup;
   constructor(deps: KvServiceDeps, settings: NodeSettings) {
     const { cluster, turns, commands, replicas, metaReplica, snapshots } = deps;
     const { tags, bufferPool, wallClocks, storage, network, counters } = deps;
-    const { random, logger, limits, tls, inflightBatchesMax } = settings;
+    const { random, unixMs, limits, tls, inflightBatchesMax } = settings;
     const { readSnapshotsMax, readSnapshotIdleMs, segmentBytes } = settings.tuning;
     const { stateMachine } = storage;
     // A timer callback can run into a storage failure before `MultiRaft` has noticed it. Any exception in a timer
@@ -193,11 +200,15 @@ readonly #continuousBackup: ContinuousBackup;
     this.#cluster = cluster;
     this.#clock = clock;
     this.#budgets = createBudgets(limits);
+    const recordEvent: RecordEvent = (event) => this.eventLog.record(event);
+    const logger = recordingLogger(settings.logger, recordEvent);
+    const requestEvents = new RequestEvents(recordEvent);
+    const onRequest = requestEvents.onRequest.bind(requestEvents);
 
     // ---- Routing
     const leaders = new LeaderTracker({ cluster, network, clock, counters });
     const forwarder = new Forwarder({ cluster, turns, network, clock, random, limits, counters });
-    const router = new Router({ cluster, clock, counters, leaders, forwarder });
+    const router = new Router({ cluster, clock, counters, leaders, forwarder, onRequest });
     const client = new InternalClient(router);
     const { leaderWaitBudget, parkedBudget } = this.#budgets;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitBudget });
@@ -246,9 +257,11 @@ readonly #continuousBackup: ContinuousBackup;
     const splitter = this.#createSplitter();
 
     // ---- Administration
+    this.eventLog = new EventLog({ cluster, client, clock, random, unixMs }, settings.recordsEvents);
+    this.#clusterEvents = new ClusterEvents(cluster, network, recordEvent, clock.now());
     const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
     const users = new UserHandler(
-      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore },
+      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore, recordEvent },
       settings.users,
     );
     this.access = users.access;
@@ -279,6 +292,7 @@ this.#continuousBackup = continuousBackup;
 
     this.#tickers = [
       loadReporter,
+      this.#clusterEvents,
       members,
       backups,
 continuousBackup,
@@ -346,6 +360,7 @@ continuousBackup,
    */
   close(makeError: (inDoubt: boolean) => EraftError): void {
     if (this.#router.isClosed) return;
+    this.eventLog.close();
     this.#router.close(makeError);
 this.#continuousBackup.close();
     this.readRoutes.stop(makeError(/* inDoubt */ false));
@@ -538,6 +553,7 @@ get backupStatus(): BackupStatus | undefined { return this.#continuousBackup.sta
     const shard = this.#shards.get(replica.groupId);
     if (shard === undefined) return;
     shard.onRoleChange();
+    this.#clusterEvents.onRoleChange(replica);
     this.#leaders.refreshHints(shard.replica);
     if (replica.groupId === META_GROUP) {
       if (replica.role !== 'leader') this.#placement.failAll(() => this.#leaders.metaGroupHints.notLeaderError());
@@ -615,6 +631,7 @@ get backupStatus(): BackupStatus | undefined { return this.#continuousBackup.sta
     router.register(FRAME.crossShardSnapshot, (frame, pending) => shards.crossShardSnapshot(frame, pending));
     router.register(FRAME.consistency, (frame, pending) => this.#checkConsistency(frame, pending));
     router.register(FRAME.hello, (frame, pending) => this.#handshakes.handle(frameBody(frame), pending));
+    router.register(FRAME.events, (frame, pending) => this.eventLog.handle(frameBody(frame), pending));
     router.register(FRAME.users, (frame, pending) => users.handle(frameBody(frame), pending));
     router.register(FRAME.members, (frame, pending) => members.handle(frame, pending));
     router.register(FRAME.placement, (frame, pending) => this.#placement.handle(frame, pending));

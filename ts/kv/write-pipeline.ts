@@ -61,7 +61,7 @@ export class WritePipeline {
   propose(frame: Uint8Array, pending: PendingRequest): boolean {
     const budget = pending.isTxnStep ? this.#deps.txnStepBudget : this.#deps.proposalBudget;
     const commandCount = this.admit(frame, pending, budget);
-    if (commandCount === 0) return false;
+    if (commandCount === undefined) return false;
     const body = frameBody(frame);
     pending.deletesRange = hasCommandKind(body, RANGE_DELETION);
     this.#replica.proposeBatch(frame, FRAME_HEADER_BYTES, frame.length, commandCount, countRangeConditions(body));
@@ -71,26 +71,27 @@ export class WritePipeline {
     pending.markDispatched();
     this.#deps.counters.proposedBatches++;
     if (pending.isTxnStep) this.#meter.onTxnStep(frame);
-    else this.#meter.onWrite(frame, commandCount);
+    else if (commandCount > 0) this.#meter.onWrite(frame, commandCount);
     return true;
   }
 
   /**
-   * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
+   * Validates a write, and charges it to `budget`. Returns the number of revisions that it takes, or undefined if it
+   * rejected the request.
    */
-  admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
+  admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number | undefined {
     // `blockingFullDisks` lists the voters with full disks, but only if they prevent the group from committing.
     const error = diskFullError(this.#replica.blockingFullDisks) ?? overloadError(budget, pending, frame);
     if (error !== null) {
       pending.reject(error);
-      return 0;
+      return undefined;
     }
     // `verifyBatch` returns the number of commands, or a negated error code if the batch is invalid.
     const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
-    if (commandCount <= 0) {
+    if (commandCount < 0) {
       const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
       pending.reject(new EraftError(code, 'the leader rejected the write batch as invalid'));
-      return 0;
+      return undefined;
     }
     pending.charge(budget, frame.length);
     return commandCount;

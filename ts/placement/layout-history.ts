@@ -100,6 +100,9 @@ export class LayoutHistory {
     }
     this.#latestNumber = newNumber;
     for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
+      const previous = this.#shards.get(shard);
+      const hasMoved =
+        previous !== undefined && `${(JSON.parse(previous.latestJson) as ShardInfo).nodes}` !== `${nodes}`;
       const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
       this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
         configuration: newNumber,
@@ -107,6 +110,7 @@ export class LayoutHistory {
         nodes,
         learners,
         ...(!this.#shards.has(shard) && { event: 'shard-split', ...origin }),
+        ...(hasMoved && { event: 'shard-moved' }),
       });
     }
     for (const [shard, versions] of updated) this.#shards.set(shard, versions);

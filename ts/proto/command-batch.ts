@@ -50,6 +50,8 @@ export const COMMAND = {
   decide: 35,
   resolve: 36,
   forget: 37,
+  /** Appends to the event log. It has no revision, and only nodes may send it. */
+  events: 45,
 } as const;
 
 export const COMMAND_FLAG = {

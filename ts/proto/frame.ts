@@ -39,6 +39,7 @@ export const FRAME = {
   crossShardSnapshot: 15, // JsonBody
   consistency: 20, // JsonBody
   cancelWatch: 27, // empty; has the request id of the watch, and no response of its own
+  events: 45, // JsonBody
   bundle: 128, // other frames, in either direction; see bundle.ts
   welcome: 129, // Welcome
   writeReply: 130, // ResultBatch
@@ -56,6 +57,7 @@ export const FRAME = {
   usersReply: 142, // JsonBody
   crossShardSnapshotReply: 143, // JsonBody
   consistencyReply: 148, // JsonBody
+  eventsReply: 173, // JsonBody
   error: 255, // ErrorReply
 } as const;
 

@@ -8,6 +8,7 @@ import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
 import { ScanRequest } from './generated/command/scan-request.js';
+import { CONSISTENCY } from './read-batch.js';
 import { TableReader } from './table-reader.js';
 
 export type SystemCommand =
@@ -74,11 +75,36 @@ export function encodeUsersWrite(revision: number, value: string): Uint8Array {
   return encodeBatch([{ kind: USERS_COMMAND, key: '', value, number: revision }], 0);
 }
 
-function encodeScan(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
+/** Encodes a frame that appends to the event log. native/core/src/store/apply/events.rs describes the arguments. */
+export function encodeEventsWrite(batchId: string, lines: string): Uint8Array {
+  return encodeBatch([{ kind: COMMAND.events, key: batchId, value: lines, number: 0 }], 0);
+}
+
+/** Encodes a frame that reads the whole event log from the local replica, in one page. */
+export function encodeEventsScan(): Uint8Array {
+  return encodeScan(
+    'events',
+    /* end */ '',
+    /* limit */ 1,
+    /* reverse */ false,
+    /* keysOnly */ false,
+    CONSISTENCY.stale,
+  );
+}
+
+function encodeScan(
+  first: string,
+  end: string,
+  limit: number,
+  reverse: boolean,
+  keysOnly: boolean,
+  consistency: number = CONSISTENCY.linearizable,
+): Uint8Array {
   const builder = new Builder(256);
   const firstOffset = ScanRequest.createFirstVector(builder, Buffer.from(first));
   const endOffset = ScanRequest.createEndVector(builder, Buffer.from(end));
   ScanRequest.startScanRequest(builder);
+  ScanRequest.addConsistency(builder, consistency);
   ScanRequest.addFirst(builder, firstOffset);
   ScanRequest.addEnd(builder, endOffset);
   ScanRequest.addReverse(builder, reverse);

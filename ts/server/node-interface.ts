@@ -3,6 +3,7 @@
 // the Raft group that stores the cluster's metadata.
 import type { Bytes } from '../base/bytes.js';
 import type { AccessControl } from '../kv/auth/access-control.js';
+import type { EventLog } from '../kv/events/event-log.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
@@ -64,6 +65,7 @@ export interface NodeView {
 export interface ServedService extends FrameHandler, NodeView {
   /** Authenticates clients. */
   readonly access: AccessControl;
+  readonly eventLog: Pick<EventLog, 'list'>;
   /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
   resumeReads(): void;
   /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */

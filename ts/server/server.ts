@@ -189,7 +189,7 @@ export class Server implements AsyncDisposable {
       new KeyValueClient({ transport, clock: this.#clock, keepAliveClock: this.#keepAliveClock, random: this.#random });
     // The HTTP handlers reach the node through this in-process client. The callback tells the node how large a response
     // it may produce now. Its argument 0 is the client's unread response bytes, since this client buffers nothing.
-    const kv = openClient(new LocalTransport(service, () => responseMemory.sendCapacityFor(0)));
+    const kv = openClient(LocalTransport.shared(service, () => responseMemory.sendCapacityFor(0)));
     this.#kv = kv;
     const readMetrics = (): string =>
       renderMetrics(

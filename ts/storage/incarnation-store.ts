@@ -9,6 +9,8 @@
 export interface IncarnationStore {
   /** The unique id of the current incarnation, as 16 hex digits. All zeros if incarnations are not tracked. */
   readonly current: string;
+  /** True if the last process that opened the data directory did not close it. Always false on an in-memory disk. */
+  readonly followsCrash?: boolean;
   /** Returns whether `incarnation` is one of this data directory's. */
   has(incarnation: string): boolean;
   /**

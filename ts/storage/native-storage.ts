@@ -287,6 +287,7 @@ function bindSnapshots(engine: Engine): SnapshotStore {
 function bindIncarnations(engine: Engine): IncarnationStore {
   return {
     current: engine.incarnation(),
+    followsCrash: engine.followsCrash(),
     has: engine.hasIncarnation.bind(engine),
     membershipRecord: engine.membershipRecord.bind(engine),
     setMembershipRecord: bind(engine, engine.setMembershipRecord),

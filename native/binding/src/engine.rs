@@ -206,6 +206,12 @@ impl Engine {
         Ok(format!("{incarnation:016x}"))
     }
 
+    /// Returns true if the last process that opened the data directory did not close it.
+    #[napi(catch_unwind)]
+    pub fn follows_crash(&self) -> Result<bool> {
+        Ok(self.handle.follows_crash()?)
+    }
+
     /// Returns true if the id is a past or current incarnation of this data directory.
     #[napi(catch_unwind)]
     pub fn has_incarnation(&self, incarnation: String) -> Result<bool> {

@@ -123,7 +123,7 @@ fn fuzz_batch(bytes: &mut [u8]) -> bool {
             sub_command_count
         );
         assert!(!command.is_condition());
-        count += 1;
+        count += u32::from(command.kind != kind::EVENTS);
     }
     assert_eq!(batch.count, count);
     true
@@ -215,6 +215,7 @@ pub(crate) fn sample_batches() -> Samples {
         // key, value, number).
         build_batch(0, &[(REGISTER, 0, "", "", 0)]),
         build_batch(0, &[(USERS, 0, "", "{}", 0)]),
+        build_batch(0, &[(EVENTS, 0, "000000000001000000000001", "a{}", 0)]),
         build_batch(
             0,
             &[
@@ -326,7 +327,7 @@ fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8>
     build_table(|builder| {
         let fields = fbs::CommandBatchArgs {
             session,
-            system: commands[0].0 == kind::USERS,
+            system: matches!(commands[0].0, kind::USERS | kind::EVENTS),
             sequence: u64::from(session != 0),
             // A batch that uses or registers a session needs a nonzero secret; 1 will do.
             secret: (session != 0 || commands[0].0 == kind::REGISTER).into(),

@@ -111,6 +111,7 @@ fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> Re
             for key in request.keys.list(b"")? {
                 request.keys.delete(&key, Event::Plain)?;
             }
+            request.keys.on_flush();
             Ok(Reply::ok())
         }
         ("publish", [channel, message]) => {

@@ -36,6 +36,8 @@ pub enum Event {
 
 /// A request's access to the stored keys.
 pub trait KeyAccess {
+    /// Called after FLUSHDB or FLUSHALL has deleted all keys.
+    fn on_flush(&mut self) {}
     /// Returns the current TTL time.
     fn now(&self) -> u64;
     /// Converts `time` from the TTL time of the executing shard to that of the shard that owns

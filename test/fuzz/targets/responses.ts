@@ -27,6 +27,7 @@ import {
 } from '../../../ts/proto/connection-frames.js';
 import { decodeConsistencyReply } from '../../../ts/proto/consistency.js';
 import type { EntryReader } from '../../../ts/proto/entry-reader.js';
+import { decodeEventFilter, decodeEventsReply } from '../../../ts/proto/events.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
@@ -246,6 +247,11 @@ export const RESPONSES: Target = {
       level.since.length,
       nodes.map(({ id, directoryId }) => [BigInt(id), BigInt(`0x${directoryId ?? 0}`)]),
     ],
+    allowsUnsafeNumbers: true,
+  }),
+  'event-filter': decoder(jsonInTable(decodeEventFilter, { limit: 5, before: 9, type: 'crash' })),
+  'events-reply': decoder({
+    ...jsonInTable(decodeEventsReply, { events: [{ id: 1, timeMs: 2, type: 'crash', node: 3, message: 'restarted' }] }),
     allowsUnsafeNumbers: true,
   }),
   'consistency-reply': decoder({

@@ -25,7 +25,15 @@ export class Simulation extends Cluster {
 
   constructor({ seed, ids = [1, 2, 3], options = {}, labelsOf, clockRateOf = () => 1 }: SimulationOptions) {
     const observer = new InvariantChecker();
-    super({ ids, random: seededRandom(seed), options, labelsOf, clockRateOf, observer });
+    // Scripted tests count log entries and messages, so they record events only on request.
+    super({
+      ids,
+      random: seededRandom(seed),
+      options: { recordsEvents: false, ...options },
+      labelsOf,
+      clockRateOf,
+      observer,
+    });
     this.#invariants = observer;
     observer.addNodes(...this.nodes);
     // The simulator flags a node whose log it has corrupted or replaced by an older copy. `pollRepair` clears the flag

@@ -16,8 +16,17 @@ import {
   type BackupStatus,
   isBackupTargetText,
 } from '../../proto/continuous-backup.js';
-import { FRAME } from '../../proto/frame.js';
+import {
+  type ClusterEvent,
+  decodeEventsReply,
+  EVENT_TYPES,
+  EVENTS_LIMIT,
+  type EventFilter,
+  ringOf,
+} from '../../proto/events.js';
+import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
+import { encodeJson } from '../../proto/json-frames.js';
 import {
   decodeMembersReply,
   encodeMembersRequest,
@@ -42,6 +51,7 @@ import type { AdminRequests } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { ReplicaCheck, ShardCheck } from '../../proto/consistency.js';
+export type { ClusterEvent, EventFilter } from '../../proto/events.js';
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
 export type { Rebuild } from './consistency.js';
@@ -278,6 +288,18 @@ export interface Cluster {
     options?: CallOptions & { readonly from?: number | undefined },
   ): Promise<Rebuild>;
 
+  /**
+   * Reads the event log, newest first: elections, crashes, changes of nodes, shards and settings, backups, range
+   * deletions and flushes. The cluster keeps the last 100 events of each type. An event appears after about a second,
+   * once there is a quorum. Reading needs no quorum.
+   *
+   * @throws RangeError if `limit`, `before` or `type` is invalid.
+   * @throws {@link EraftError} `ERAFT_FORBIDDEN` if the user may not see the state of the cluster.
+   * @example
+   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user, message);
+   */
+  events(options?: CallOptions & EventFilter): Promise<readonly ClusterEvent[]>;
+
   /** @internal */
   join: ClusterAdmin['join'];
 }
@@ -292,6 +314,19 @@ export class ClusterAdmin implements Cluster {
 
   async nodes(options?: CallOptions): Promise<readonly NodeInfo[]> {
     return (await this.#sendMembersRequest('the request to list nodes', { type: 'list' }, options)).nodes;
+  }
+
+  async events(options?: CallOptions & EventFilter): Promise<readonly ClusterEvent[]> {
+    validateOptionNames('events', options, ['limit', 'before', 'type', ...CALL_OPTION_NAMES]);
+    const { limit = EVENTS_LIMIT.default, before, type, ...callOptions } = options ?? {};
+    if (validatePositiveInteger(limit, 'limit') > EVENTS_LIMIT.max)
+      throw new RangeError(`limit must be at most ${EVENTS_LIMIT.max}, got ${limit}`);
+    if (before !== undefined) validatePositiveInteger(before, 'before');
+    if (type !== undefined && (typeof type !== 'string' || ringOf(type) < 0))
+      throw new RangeError(`type must be one of ${EVENT_TYPES.join(', ')}`);
+    const frame = encodeJson({ limit, before, type }, FRAME.events, META_GROUP, /* requestId */ 0);
+    const send = this.#requests.sender(callOptions);
+    return (await send('the request to list events', FRAME.events, FRAME.eventsReply, frame, decodeEventsReply)).events;
   }
 
   async remove(node: number, options?: ChangeOptions): Promise<readonly NodeInfo[]> {

@@ -1,9 +1,9 @@
 // The writes that one attempt of a transaction has buffered, and their effect on the attempt's own reads.
 import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
-import { formatKey } from '../format-key.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
 import { contains, type Range } from '../range.js';

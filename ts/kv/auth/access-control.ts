@@ -11,6 +11,7 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
+import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
 
@@ -361,6 +362,11 @@ export class Caller {
   beginAudit(action: AuditAction): (outcome: string) => void {
     const actor = this.#actor;
     return (outcome) => this.#audit.logAction(actor, action, outcome);
+  }
+
+  /** Adds an event to the cluster's event log, with the caller's name and address. */
+  recordEvent(event: NewEvent): void {
+    this.#audit.recordEvent(this.#actor, event);
   }
 
   /** If the caller's credentials are no longer valid, closes the caller and calls the connection's `onRevoked`. */

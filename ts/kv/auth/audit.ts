@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
+import { auditEvent, type NewEvent, type RecordEvent } from '../events/event.js';
 
 export interface AuditActor {
   readonly user?: string;
@@ -26,12 +27,14 @@ const DENIALS_LOGGED_PER_SECOND_MAX = 10;
 export class AuditLog {
   readonly #logger: Logger;
   readonly #clock: Clock;
+  readonly #record: RecordEvent | undefined;
   #currentSecond = 0;
   #denialsThisSecond = 0;
   /** The denials that were not logged. The next logged denial reports their number. */
   #suppressedCount = 0;
 
-  constructor(logger: Logger, clock: Clock) {
+  constructor(logger: Logger, clock: Clock, record?: RecordEvent) {
+    this.#record = record;
     this.#logger = logger;
     this.#clock = clock;
   }
@@ -39,6 +42,13 @@ export class AuditLog {
   /** @param outcome - `ok`, an error code, or `unknown` if the action may or may not have taken effect. */
   logAction(actor: AuditActor, action: AuditAction, outcome: string): void {
     this.#logger.info(AUDIT_MESSAGE, withoutUndefined({ ...action, outcome, ...actor }));
+    const event = auditEvent(action.action, action.details, outcome);
+    if (event !== undefined) this.recordEvent(actor, event);
+  }
+
+  recordEvent({ user, protocol, remote }: AuditActor, event: NewEvent): void {
+    const client = `${protocol} client${remote === undefined ? '' : ` ${remote}`}`;
+    this.#record?.({ ...event, user, detail: event.detail === undefined ? client : `${event.detail}, ${client}` });
   }
 
   logDenial(actor: AuditActor, { code, message }: EraftError): void {

@@ -27,6 +27,12 @@ const SUBJECTS: Readonly<Record<number, string>> = {
 /** A larger invalid request is logged without its type. */
 const INVALID_REQUEST_BYTES_MAX = 64 * KiB;
 
+type AuditedCaller = Pick<Caller, 'whoami' | 'beginAudit'>;
+
+export function isAuditedKind(frameKind: number): boolean {
+  return frameKind in SUBJECTS;
+}
+
 /** Tracks the administrative actions of one connection until their responses are sent. */
 export class FrameAuditor {
   /** For each audited request id, the function that logs its outcome. */
@@ -44,7 +50,7 @@ export class FrameAuditor {
   }
 
   /** Called before a request frame is served. */
-  onRequest(caller: Caller, frame: Uint8Array): void {
+  onRequest(caller: AuditedCaller, frame: Uint8Array): void {
     try {
       const action = this.#actionOf(caller, frame);
       if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
@@ -71,7 +77,7 @@ export class FrameAuditor {
     this.#pendingActions.clear();
   }
 
-  #actionOf(caller: Caller, frame: Uint8Array): AuditAction | undefined {
+  #actionOf(caller: AuditedCaller, frame: Uint8Array): AuditAction | undefined {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));

@@ -70,6 +70,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     case FRAME.watch:
       return watchPermissions(decodeChangeRequest(body, group));
     // `OBSERVE` is the right to view the cluster's status and layout.
+    case FRAME.events:
     case FRAME.status:
       return [OBSERVE];
     case FRAME.members:

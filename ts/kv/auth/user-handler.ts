@@ -8,6 +8,7 @@ import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
 import type { StateMachine } from '../../storage/index.js';
+import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { AccessControl, type AccessPolicy, ALLOW_ALL_POLICY, ANONYMOUS_USER } from './access-control.js';
@@ -54,6 +55,7 @@ interface UserHandlerDeps {
   readonly logger: Logger;
   readonly client: InternalClient;
   readonly userStore: UserStore;
+  readonly recordEvent: RecordEvent;
 }
 
 /**
@@ -82,7 +84,10 @@ export class UserHandler {
     const { cluster, turns, stateMachine, clock, logger, userStore } = deps;
     const unixMs = (): number => deps.wallClocks.now().earliest;
     const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
-    this.access = new AccessControl(accounts?.policy ?? policy ?? ALLOW_ALL_POLICY, new AuditLog(logger, clock));
+    this.access = new AccessControl(
+      accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
+      new AuditLog(logger, clock, deps.recordEvent),
+    );
     this.#deps = deps;
     this.#refresher =
       accounts && new UserRefresher({ cluster, turns, stateMachine, clock, logger, userStore }, accounts, this.access);

@@ -41,6 +41,8 @@ interface RouterDeps {
   readonly counters: Counters;
   readonly leaders: LeaderTracker;
   readonly forwarder: Forwarder;
+  /** Sees each request that no peer has forwarded, once, before it is routed. */
+  readonly onRequest: FrameHandler;
 }
 
 /**
@@ -192,6 +194,12 @@ export class Router implements Rejector {
     }
     const pending = this.#createPending(from, header, deadlineMs);
     pending.isLeaderOnly = isLeaderOnly;
+    try {
+      if (from.forwardId === undefined) this.#deps.onRequest(frame, pending);
+    } catch (error) {
+      pending.reject(asEraftError(error));
+      return;
+    }
     this.route(frame, pending);
   }
 

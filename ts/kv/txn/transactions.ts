@@ -90,7 +90,7 @@ export class Transactions {
     this.#lastActiveAt = this.#deps.clock.now();
     this.#scheduleSweep();
     if (kind === 'txnStep') this.#handleStep(frame, pending);
-    else if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) > 0)
+    else if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) !== undefined)
       this.#coordinator.enqueue(frame, pending);
   }
 

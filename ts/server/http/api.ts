@@ -22,6 +22,7 @@ import { audited } from './audit.js';
 import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
+import { listEvents } from './events.js';
 import type { Handler } from './exchange.js';
 import { getMany } from './get-many.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
@@ -328,6 +329,7 @@ export function buildRoutes({
     ['/v1/cluster/shards', route({ GET: 'listShards', POST: 'changeShards' }, requests)],
     // The recent metric samples that the web console charts.
     ['/v1/trend', route({ GET: 'trend' }, requests)],
+    ['/v1/events', route({ GET: 'listEvents' }, requests)],
     ['/v1/status', route({ GET: 'status' })],
     ['/v1/openapi.json', route({ GET: 'openApi' }, requests)],
     ['/health', route({ GET: 'health' })],
@@ -383,6 +385,7 @@ export function createHandlers(
     listShards: (exchange) => listShards(exchange, kv.cluster),
     changeShards: audited('shards', (exchange) => changeShards(exchange, kv.cluster)),
     trend: (exchange) => trend(exchange, trendPoints()),
+    listEvents: (exchange) => listEvents(exchange, service.eventLog),
     status: (exchange) => status(exchange, service),
     health: () => health(service),
     ready: () => ready(service),

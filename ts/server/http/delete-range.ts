@@ -4,6 +4,7 @@ import { LIMITS } from '../../base/limits.js';
 import type { KeyValue } from '../../client/key-value.js';
 import { BOUNDS, type RangeOptions, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
+import { rangeDeletionEvent } from '../../kv/events/event.js';
 import { type Exchange, rejectConditionHeaders, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
@@ -14,7 +15,8 @@ export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<Htt
   rejectConditionHeaders(request);
   const bounds = parseBounds(query);
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
-  exchange.rejectIfBusyAndLeaderless(resolveRange(bounds).first);
+  const { first, end } = resolveRange(bounds);
+  exchange.rejectIfBusyAndLeaderless(first);
   const deletion = kv.deleteRange({
     ...bounds,
     ...(limit === undefined ? {} : { limit }),
@@ -24,9 +26,11 @@ export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<Htt
   });
   const { revision, count } = await deletion.catch((error: unknown) => {
     exchange.caller.chargeWorkToQuota(KEY_WORK * possiblyDeletedCount(error, limit));
+    if (possiblyDeletedCount(error) > 0) exchange.caller.recordEvent(rangeDeletionEvent(first, end, undefined));
     throw error;
   });
   exchange.caller.chargeWorkToQuota(KEY_WORK * count);
+  if (count > 0) exchange.caller.recordEvent(rangeDeletionEvent(first, end, count));
   return jsonResponse(200, { revision, count });
 }
 

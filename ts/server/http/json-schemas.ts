@@ -151,6 +151,10 @@ function clusterSchemas(): Fields {
       },
     ),
     Readiness: object({ ready: BOOLEAN, role: STRING, leader }, { reason: STRING }),
+    ClusterEvent: object(
+      { id: integer(1), timeMs: integer(), type: STRING, message: STRING },
+      { node: integer(), shard: integer(), user: STRING, count: integer(2) },
+    ),
     TrendPoint: object({
       timeMs: NUMBER,
       writesPerSecond: sample,

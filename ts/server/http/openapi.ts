@@ -3,6 +3,7 @@
 import { LIMITS, UINT32_MAX } from '../../base/limits.js';
 import { BUILD } from '../../base/version.js';
 import { BACKUP_PERIOD_MS_MIN } from '../../proto/continuous-backup.js';
+import { EVENT_TYPES, EVENTS_LIMIT } from '../../proto/events.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
 import { SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN } from '../../proto/splitting.js';
 import { TOKEN_MS_MAX } from '../../proto/users.js';
@@ -397,6 +398,14 @@ function statusPaths(): Paths {
     query: { after: described(integer(), 'Only samples with a greater `timeMs`.') },
     returns: json(list(ref('TrendPoint'))),
   });
+  const events = operation('listEvents', 'Read the event log, newest first', {
+    query: {
+      limit: integer(1, EVENTS_LIMIT.max),
+      before: described(integer(1), 'Only events with a lower `id`.'),
+      type: anyOf(choice(...EVENT_TYPES), { ...STRING, pattern: '^backup-' }),
+    },
+    returns: json(list(ref('ClusterEvent'))),
+  });
   const health = operation('health', 'Check that the node has not failed', {
     isPublic: true,
     returns: text('text/plain'),
@@ -417,6 +426,7 @@ function statusPaths(): Paths {
         returns: json(ref('Status')),
       }),
     },
+    '/v1/events': { get: events },
     '/v1/trend': { get: trend },
     '/v1/openapi.json': { get: operation('describeApi', 'Read this description', { returns: json(object({})) }) },
     '/health': { get: health },

@@ -54,6 +54,7 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
     case '/v1/cluster/nodes':
     case '/v1/cluster/shards':
     case '/v1/status':
+    case '/v1/events':
     case '/v1/trend':
     case '/metrics':
       // OBSERVE is the permission to view the cluster's status and metrics.

@@ -6,6 +6,7 @@ import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
+import { flushEvent } from '../../kv/events/event.js';
 import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
@@ -164,7 +165,15 @@ export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Com
     arity: -1,
     permissions: requireWriteAll,
     isAudited: true,
-    run: (_, args) => flushDb(store, args),
+    async run({ caller }, args) {
+      const reply = await flushDb(store, args).catch((error: unknown) => {
+        if (EraftError.is(error) && error.outcome === 'unknown')
+          caller?.recordEvent(flushEvent(/* isConfirmed */ false));
+        throw error;
+      });
+      caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+      return reply;
+    },
   };
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);

@@ -144,7 +144,7 @@ export class RedisServer {
     const { listen, advertise, masterName = 'mymaster' } = this.#addresses;
     const { logger, clock, keepAliveClock, random, unixMs } = this.#options;
     const { stats } = this;
-    const transport = new LocalTransport(service);
+    const transport = LocalTransport.shared(service);
     const store = new RedisStore({ transport, clock, keepAliveClock, random }, () => service.unixMs());
     // The time slicer limits Redis work per event-loop iteration, so that it cannot delay Raft heartbeats. The broker
     // holds the pub/sub subscriptions, and the sentinel answers SENTINEL commands.

@@ -3,6 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
+import { flushEvent } from '../../kv/events/event.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker, Subscriber, SubscriberConnection } from './broker.js';
 import { PipelinedReads } from './pipelined-reads.js';
@@ -149,7 +150,9 @@ export class Session implements Subscriber {
     this.replicatingBytes += bytes;
     connection.trackMemory(bytes);
     try {
-      return await this.#store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
+      const result = await this.#store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
+      if (result.hasFlushed) caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+      return result;
     } finally {
       this.replicatingBytes -= bytes;
       connection.trackMemory(-bytes);

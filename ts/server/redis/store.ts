@@ -54,18 +54,22 @@ const UNDECLARED_KEYS_MAX = 64;
 const DECLARED_KEYS_MAX = 16_000;
 
 const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2, keyMissing: 3 } as const;
+/** Added to the status of a request that has run FLUSHDB or FLUSHALL. */
+const STATUS_FLUSHED = 4;
 
 export class RedisResult {
   readonly revision: number;
   /** The cost of the state machine's work, in the unit of its cost budget. */
   readonly work: number;
+  readonly hasFlushed: boolean;
   readonly #status: number;
   readonly #bytes: Uint8Array | undefined;
 
   constructor(revision: number, work: number, status: number, bytes: Uint8Array | undefined) {
     this.work = work;
     this.revision = revision;
-    this.#status = status;
+    this.hasFlushed = (status & STATUS_FLUSHED) !== 0;
+    this.#status = status & ~STATUS_FLUSHED;
     this.#bytes = bytes;
   }
 

@@ -8,8 +8,8 @@ use flatbuffers::{Follow, Verifiable, VerifierOptions};
 use super::BatchError;
 use super::error::malformed;
 use super::limits::{
-    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX,
-    SESSION_WINDOW, TRANSACTION_RANGES_MAX, VALUE_BYTES_MAX,
+    BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, DELETE_RANGE_KEYS_MAX,
+    EVENT_BATCH_ID_BYTES, KEY_BYTES_MAX, SESSION_WINDOW, TRANSACTION_RANGES_MAX, VALUE_BYTES_MAX,
 };
 use crate::bytes::{u32_at, u64_at};
 use crate::generated::command::eraft::command as fbs;
@@ -221,6 +221,9 @@ fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), 
         }
         // This command replaces the cluster's user accounts.
         kind::USERS if !batch.system => malformed("the users command requires a system batch"),
+        kind::EVENTS if batch.headers.len() != 1 || batch.session != 0 || !batch.system => {
+            malformed("an events command must be alone in a system batch without a session")
+        }
         // The steps of two-phase commit.
         kind::PREPARE..=kind::FORGET if !is_alone() => malformed(
             "a two-phase commit step must be alone in a non-system batch without a session",
@@ -253,10 +256,11 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         }
         check_allowed_in_batch(&header, batch)?;
         delete_range_count += usize::from(header.kind == kind::DELETE_RANGE);
-        batch.count += 1;
-        batch.has_implied_results &=
-            matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
-                && header.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
+        batch.count += u32::from(header.kind != kind::EVENTS);
+        batch.has_implied_results &= matches!(
+            header.kind,
+            kind::PUT | kind::DELETE | kind::REGISTER | kind::EVENTS
+        ) && header.flags & (flag::PREVIOUS | flag::KEEP_TTL) == 0;
         batch.register |= header.kind == kind::REGISTER;
         batch.is_idempotent |= header.kind == kind::TRANSACT && header.value_length != 0;
         check_command(&header, &mut sub_commands)?;
@@ -377,6 +381,8 @@ pub mod kind {
     pub const RESOLVE: u8 = 36;
     /// Deletes the coordinator's copy of the lock.
     pub const FORGET: u8 = 37;
+    /// Appends to the cluster's event log. Unlike all other commands, it has no revision.
+    pub const EVENTS: u8 = 45;
 }
 
 /// The bits of `CommandHeader.flags`. The commands that accept each flag are in parentheses.
@@ -549,6 +555,10 @@ fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<
             malformed("a users command has a key or a negative revision")
         }
         kind::USERS => Ok(()),
+        kind::EVENTS if header.key_length != EVENT_BATCH_ID_BYTES || header.number != 0 => {
+            malformed("an events command has a number or an invalid batch id")
+        }
+        kind::EVENTS => Ok(()),
         // `EXPIRE` deletes a key if it has expired. Without a key, it only advances the replicated
         // clock.
         kind::EXPIRE => require_no_value_or_number(header),

@@ -63,7 +63,7 @@ pub(crate) struct Core {
     pub store: Arc<Store>,
     /// Must be the last field, so that the directory is unlocked only after the WAL and the store
     /// are closed. For the same reason, no component may outlive this struct.
-    _lock: DirLock,
+    pub lock: DirLock,
 }
 
 impl Core {
@@ -232,7 +232,7 @@ impl Core {
             snapshots,
             wal,
             store,
-            _lock: opened.lock,
+            lock: opened.lock,
         }
     }
 

@@ -838,6 +838,11 @@ impl EngineHandle {
         })
     }
 
+    /// Returns true if the last process that opened the data directory did not close it.
+    pub fn follows_crash(&self) -> Result<bool, EngineError> {
+        self.with_core(|core| Ok(core.lock.was_abandoned()))
+    }
+
     /// Returns the group's most recently completed snapshot.
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
         self.with_core(|core| Ok(core.snapshots.latest_info(group)))

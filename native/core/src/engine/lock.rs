@@ -68,6 +68,11 @@ impl DirLock {
         }
         Ok(lock)
     }
+
+    /// Returns true if the last process that opened the directory did not close it.
+    pub fn was_abandoned(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| file.was_abandoned())
+    }
 }
 
 impl Drop for DirLock {

@@ -87,7 +87,12 @@ pub trait FileSystem: Send + Sync {
 }
 
 /// A held lock; released on drop.
-pub trait Lock: Send + Sync {}
+pub trait Lock: Send + Sync {
+    /// Returns true if the previous holder is known to have ended without releasing the lock.
+    fn was_abandoned(&self) -> bool {
+        false
+    }
+}
 
 /// Reads exactly `buffer.len()` bytes. Fails with `UnexpectedEof` if the file is too short.
 pub fn read_exact_at(file: &dyn File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {

@@ -112,28 +112,46 @@ impl FileSystem for RealFileSystem {
         if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
             return Err(io::Error::last_os_error());
         }
+        let was_abandoned = file
+            .metadata()
+            .is_ok_and(|metadata| metadata.len() > RELEASED_TEXT.len() as u64);
         // `text` only describes the lock's holder, so ignore errors: a full disk must not prevent
         // locking. Write first and truncate afterwards, so that the file keeps its allocated disk
         // block.
         if file.write_all(text.as_bytes()).is_ok() {
             let _ = file.set_len(text.len() as u64);
         }
-        Ok(Box::new(RealLock(file)))
+        Ok(Box::new(RealLock {
+            file,
+            was_abandoned,
+        }))
     }
 }
 
-/// An `flock` lock. It is released on drop or when the process exits.
-struct RealLock(fs::File);
+/// The contents of a released lock file. An empty file would lose its disk block.
+const RELEASED_TEXT: &[u8] = b"\n";
 
-impl Lock for RealLock {}
+/// An `flock` lock. It is released on drop or when the process exits.
+struct RealLock {
+    file: fs::File,
+    was_abandoned: bool,
+}
+
+impl Lock for RealLock {
+    fn was_abandoned(&self) -> bool {
+        self.was_abandoned
+    }
+}
 
 impl Drop for RealLock {
     /// Unlocks explicitly. Closing the file is not enough, because a child forked by another thread
     /// shares the open file until it calls exec.
     fn drop(&mut self) {
-        // SAFETY: `self.0` keeps the descriptor open during the call, and `flock` accesses no
+        let _ = self.file.write_all_at(RELEASED_TEXT, 0);
+        let _ = self.file.set_len(RELEASED_TEXT.len() as u64);
+        // SAFETY: `self.file` keeps the descriptor open during the call, and `flock` accesses no
         // process memory.
-        unsafe { libc::flock(self.0.as_raw_fd(), libc::LOCK_UN) };
+        unsafe { libc::flock(self.file.as_raw_fd(), libc::LOCK_UN) };
     }
 }
 

@@ -427,7 +427,9 @@ fn is_known_top_level_kind(command_kind: u8) -> bool {
     // The kinds that may appear outside a transaction are numbered in two blocks.
     let lower_range = kind::PUT..=kind::USERS; // 1 to 15
     let upper_range = kind::JOURNAL..=kind::FORGET; // 32 to 37
-    lower_range.contains(&command_kind) || upper_range.contains(&command_kind)
+    lower_range.contains(&command_kind)
+        || upper_range.contains(&command_kind)
+        || command_kind == kind::EVENTS
 }
 
 /// If `bytes` passes validation, checks the invariants that the state machine relies on.
@@ -439,7 +441,9 @@ fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
     let mut commands = batch.commands();
     let mut top_level_count = 0;
     while let Some(command) = commands.next() {
-        top_level_count += 1;
+        if command.kind != kind::EVENTS {
+            top_level_count += 1;
+        }
         prop_assert!(is_known_top_level_kind(command.kind));
         // The key field of a range deletion holds the start of the range.
         prop_assert!(command.key.len() <= RANGE_BOUND_BYTES_MAX);

@@ -29,11 +29,12 @@ fn lock_in_another_process(lock_file: &Path) -> Child {
 #[test]
 fn a_directory_locked_by_another_process_cannot_be_opened() {
     let dir = DataDir::on_real_disk();
-    dir.open().close(); // Creates the lock file.
+    let engine = dir.open(); // Creates the lock file.
     let lock_file = dir.join("LOCK");
     // For error messages, the lock file names its holder: a process id, followed by the host name,
     // the Linux boot id and the PID namespace.
     let text_written_by_this_process = fs::read_to_string(&lock_file).unwrap();
+    engine.close();
     let (own_pid, own_host_details) = text_written_by_this_process.split_once(' ').unwrap();
     let mut lock_holder = lock_in_another_process(&lock_file);
 

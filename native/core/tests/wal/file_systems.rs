@@ -111,7 +111,8 @@ fn a_lock_file_is_exclusive_and_names_its_holder() {
         assert_eq!(read_file(fs, &path).unwrap(), b"pid 1");
 
         drop(lock);
-        drop(lock_as("pid 3").unwrap());
+        let lock = lock_as("pid 3").unwrap();
+        assert!(!lock.was_abandoned());
         assert_eq!(read_file(fs, &path).unwrap(), b"pid 3");
     });
 }

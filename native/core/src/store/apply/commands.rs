@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use super::delete_range::RangeScanner;
+use super::events::append_events;
 use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTotals};
 use super::locks::execute_lock;
 use super::operations::{append, increment, journal, put_keeping_ttl};
@@ -190,6 +191,9 @@ impl<'a> CommandDispatcher<'a> {
                     command,
                     revision,
                 );
+            }
+            kind::EVENTS => {
+                return append_events(data, self.group_rows, self.group_keyspace, command);
             }
             // Stores the value under the next of a series of numbered keys.
             kind::JOURNAL => return journal(data, command, revision),

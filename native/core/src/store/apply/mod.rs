@@ -7,6 +7,7 @@ pub(super) mod commands;
 pub(super) mod cost;
 pub(super) mod delete_range;
 pub(super) mod empty_ranges;
+pub(super) mod events;
 pub(super) mod executor;
 pub(super) mod idempotency;
 pub(super) mod locks;

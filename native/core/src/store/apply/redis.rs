@@ -33,6 +33,8 @@ const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
 const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Added to the `RedisStatus` of a request that has run FLUSHDB or FLUSHALL, for the event log.
+const STATUS_FLUSHED: u64 = 4;
 
 const CROSS_SHARD_LISTING: RedisError = RedisError::Abort(
     "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
@@ -88,6 +90,7 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// or replicas would diverge (safety rule 6 in docs/internals/safety-rules.md). The log entry
     /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
+    has_flushed: bool,
 }
 
 impl<'b, 'a> RedisExecutor<'b, 'a> {
@@ -115,6 +118,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             command,
             inaccessible_key: None,
             store_error: None,
+            has_flushed: false,
         }
     }
 
@@ -155,6 +159,11 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let result = run_commands(request, command, list, &watched);
         self.store_error.map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
+        let flags = if self.has_flushed && result.is_ok() {
+            STATUS_FLUSHED
+        } else {
+            0
+        };
         let (status, bytes) = match result {
             Ok(result) => {
                 let key_range = self.data.key_range;
@@ -185,7 +194,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
                     })
             }
         };
-        results.push_entry(Some((status as u64, &bytes)));
+        results.push_entry(Some((status as u64 | flags, &bytes)));
         // The node that received the request charges this work to its user.
         results.set_last_number(cost as i64);
         Ok(())
@@ -271,6 +280,10 @@ fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 impl KeyAccess for RedisExecutor<'_, '_> {
+    fn on_flush(&mut self) {
+        self.has_flushed = true;
+    }
+
     /// The TTL time: the replicated clock by which keys expire.
     fn now(&self) -> u64 {
         self.data.clock.ttl_time()

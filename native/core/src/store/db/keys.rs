@@ -21,6 +21,7 @@
 //!              "removed" group u32               `Tombstone`: marks a removed replica
 //! 2 group      "l" lock id, chunk u32            keys locked here by a cross-shard transaction
 //!              "b" lock id, chunk u32            keys that this group has locked in another shard
+//!              "e" …                             the event log (`apply/events.rs`)
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "i" …                             the idempotency table (`apply/idempotency.rs`)
@@ -47,6 +48,7 @@ pub(in crate::store) const KIND_TIMER: u8 = 4;
 pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
 pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
 pub(in crate::store) const IDEMPOTENCY_TOTALS_KEY: &[u8] = b"idempotency";
+pub(in crate::store) const EVENTS_KEY: &[u8] = b"events";
 pub(in crate::store) const USERS_KEY: &[u8] = b"users";
 pub(in crate::store) const CHANGE_LOG_HEAD_TAG: u8 = b'w';
 pub(in crate::store) const CHANGE_LOG_PAGE_TAG: u8 = b'x';
@@ -204,6 +206,15 @@ fn group_after_tag(key: &[u8], tag: &[u8]) -> Option<u32> {
 /// Returns the range of a group's rows whose suffix begins with `tag`.
 pub(in crate::store) fn tagged_row_range(group_keyspace: u32, tag: u8) -> RowRange {
     row_range(group_keyspace, KIND_GROUP, &[tag], &[tag + 1])
+}
+
+pub(in crate::store) fn event_row_range(group_keyspace: u32) -> RowRange {
+    row_range(
+        group_keyspace,
+        KIND_GROUP,
+        EVENTS_KEY,
+        &[EVENTS_KEY, &[u8::MAX]].concat(),
+    )
 }
 
 /// Returns the key suffix, after `group_prefix`, of a session.

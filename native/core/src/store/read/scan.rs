@@ -15,7 +15,8 @@ use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{
-    IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between, group_prefix,
+    EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between,
+    event_row_range, group_prefix,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::encode::{ScanPageHeader, ScanPageWriter, expiry_bytes};
@@ -176,6 +177,24 @@ impl Scanner {
     }
 }
 
+/// Reads the whole event log, whose size is bounded. The revision of an entry is its event's id.
+fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
+    let mut page = ScanPageWriter::default();
+    let mut rows = snapshot.iterator(event_row_range(snapshot.descriptor().group_keyspace.id()));
+    while let Some((key, row)) = rows.item() {
+        let stored = StoredValue::parse(row)?;
+        page.push(
+            &key[PREFIX_BYTES..],
+            stored.revision,
+            stored.expires_at,
+            stored.bytes,
+        );
+        rows.advance();
+    }
+    rows.status()?;
+    Ok(page)
+}
+
 /// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,
 /// and an empty `end` is unbounded. Also returns whether more keys follow.
 fn read_page(
@@ -187,6 +206,9 @@ fn read_page(
     if scan_request.system && [USERS_KEY, IDEMPOTENCY_TOTALS_KEY].contains(&scan_request.first) {
         let page = group_row_page(snapshot, scan_request.first, scan_request.keys_only)?;
         return Ok((page, false));
+    }
+    if scan_request.system && scan_request.first == EVENTS_KEY {
+        return Ok((event_page(snapshot)?, false));
     }
     // The descriptor holds the shard's key range, transaction locks and RocksDB key prefix.
     let descriptor = snapshot.descriptor();

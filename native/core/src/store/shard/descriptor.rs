@@ -53,13 +53,13 @@ impl RangeDescriptor {
 
     /// Returns true if the batch was routed to the right group.
     pub fn accepts_batch(&self, batch: &BatchView<'_>) -> bool {
-        // These commands address no key of this range. `USERS` updates the user accounts. With the
+        // These commands address no key of this range. `USERS` and `EVENTS` have own rows. With the
         // other three, the coordinator of a cross-shard transaction copies in the other shards'
         // values, decides the outcome, and deletes its record of the transaction.
         let is_range_independent = |command: Command<'_>| {
             matches!(
                 command.kind,
-                kind::USERS | kind::IMPORT | kind::DECIDE | kind::FORGET
+                kind::USERS | kind::EVENTS | kind::IMPORT | kind::DECIDE | kind::FORGET
             )
         };
         // A cross-shard batch may use other groups' keys. `TxnLocks::blocks_batch` checks them.

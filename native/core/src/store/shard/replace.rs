@@ -4,6 +4,7 @@
 //! `Store::install_state` switches to the new state.
 
 use crate::command::limits;
+use crate::store::apply::events::is_valid_event_row;
 use crate::store::apply::idempotency::is_valid_idempotency_row;
 use crate::store::apply::sessions::is_valid_session;
 use crate::store::db::keys::{
@@ -42,8 +43,10 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
             number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
         [KIND_GROUP, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
-        [KIND_GROUP, suffix @ ..] => StoredValue::parse(value)
-            .is_ok_and(|stored| is_valid_idempotency_row(suffix, stored.bytes)),
+        [KIND_GROUP, suffix @ ..] => StoredValue::parse(value).is_ok_and(|stored| {
+            is_valid_idempotency_row(suffix, stored.bytes)
+                || is_valid_event_row(suffix, stored.bytes)
+        }),
         [KIND_DATA | KIND_TIMER, suffix @ ..] => {
             (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
         }

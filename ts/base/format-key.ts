@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import type { Bytes } from '../base/bytes.js';
+import type { Bytes } from './bytes.js';
 
 const DISPLAY_CHARS_MAX = 40;
 

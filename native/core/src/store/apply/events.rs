@@ -1,0 +1,93 @@
+//! The cluster's event log. `ts/kv/events` defines the events; the store treats them as bytes.
+//!
+//! Like the user accounts (`users.rs`), the log is stored with group 1's internal rows. Each kind
+//! of event has its own *ring* of rows, so that frequent events cannot evict those of other kinds.
+//!
+//! ```text
+//! suffix                     revision field             bytes
+//! "ec" ring u8               events added to the ring
+//! "es"                       the last event id          the last batch id of each recent sender
+//! "events" ring u8, slot u8  the event's id             the event
+//! ```
+
+use super::overlay::Overlay;
+use super::results::Outcome;
+use super::staged_data::StagedData;
+use crate::command::Command;
+use crate::command::limits::EVENT_BATCH_ID_BYTES;
+use crate::store::StoreError;
+use crate::store::db::keys::{EVENTS_KEY, group_prefix};
+
+const SENDERS_KEY: &[u8] = b"es";
+/// A batch id is the id of the sending process, followed by a sequence number that sorts bytewise.
+const SENDER_BYTES: usize = 12;
+const SENDERS_MAX: usize = 256;
+const RINGS: std::ops::RangeInclusive<u8> = b'a'..=b'p';
+const RING_SLOTS: u64 = 100;
+const EVENT_BYTES_MAX: usize = 1024;
+const BATCH_EVENTS_MAX: usize = 512;
+
+/// Appends the events in `command.value`. Each line is the letter of a ring followed by an event,
+/// and other lines are skipped. The work is bounded, and is not charged to the cost budget, so it
+/// never causes a client's command to be rejected.
+///
+/// SAFETY: a retried batch is appended once.
+/// Why:     a sender repeats a batch unchanged until it is confirmed, and only then uses a higher
+///          sequence number. A batch that is not newer than its sender's last one is ignored.
+/// Assumes: fewer than `SENDERS_MAX` other processes append between a batch and its retry.
+/// Tested:  test/scenarios/events.test.ts
+pub(super) fn append_events(
+    data: &mut StagedData<'_>,
+    rows: &mut Overlay,
+    group_keyspace: u32,
+    command: &Command<'_>,
+) -> Result<Outcome, StoreError> {
+    let mut read = |rows: &mut Overlay, key: &[u8]| -> Result<(u64, Vec<u8>), StoreError> {
+        let current = data.fetch(rows.find(key), group_prefix(group_keyspace), key)?;
+        let (number, bytes) = current.entry(rows).unwrap_or_default();
+        Ok((number, bytes.to_vec()))
+    };
+    let (mut last_id, senders) = read(rows, SENDERS_KEY)?;
+    let Some(senders) = admit_batch(&senders, command.key) else {
+        return Ok(Outcome::DONE);
+    };
+    let lines = command.value.split(|byte| *byte == b'\n');
+    for (ring, event) in lines.take(BATCH_EVENTS_MAX).filter_map(<[u8]>::split_first) {
+        if !RINGS.contains(ring) || event.len() > EVENT_BYTES_MAX {
+            continue;
+        }
+        let count_key = [b'e', b'c', *ring];
+        let (count, _) = read(rows, &count_key)?;
+        let slot = (count % RING_SLOTS) as u8;
+        last_id = last_id.saturating_add(1);
+        rows.put(&[EVENTS_KEY, &[*ring, slot]].concat(), last_id, event);
+        rows.put(&count_key, count.saturating_add(1), &[]);
+    }
+    rows.put(SENDERS_KEY, last_id, &senders);
+    Ok(Outcome::DONE)
+}
+
+/// Returns the senders' last batch ids with `batch_id` in front, or `None` if the batch is a retry.
+fn admit_batch(senders: &[u8], batch_id: &[u8]) -> Option<Vec<u8>> {
+    let mut updated = batch_id.to_vec();
+    for last in senders.chunks_exact(EVENT_BATCH_ID_BYTES) {
+        if last[..SENDER_BYTES] != batch_id[..SENDER_BYTES] {
+            updated.extend_from_slice(last);
+        } else if last >= batch_id {
+            return None;
+        }
+    }
+    updated.truncate(SENDERS_MAX * EVENT_BATCH_ID_BYTES);
+    Some(updated)
+}
+
+pub(in crate::store) fn is_valid_event_row(suffix: &[u8], bytes: &[u8]) -> bool {
+    match (suffix, suffix.strip_prefix(EVENTS_KEY)) {
+        (SENDERS_KEY, _) => bytes.len() <= SENDERS_MAX * EVENT_BATCH_ID_BYTES,
+        ([b'e', b'c', ring], _) => RINGS.contains(ring) && bytes.is_empty(),
+        (_, Some([ring, slot])) => {
+            RINGS.contains(ring) && u64::from(*slot) < RING_SLOTS && bytes.len() <= EVENT_BYTES_MAX
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,94 @@
+// Records what happens to the cluster without a request: elections, and changes of its nodes and shards.
+import type { Logger } from '../../base/logger.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
+import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
+import { META_GROUP } from '../../proto/frame.js';
+import type { Network } from '../../transport/network.js';
+import type { RecordEvent } from './event.js';
+
+/** A peer that has never been connected gets this long to start. */
+const STARTUP_GRACE_MS = 30_000;
+
+export class ClusterEvents {
+  readonly #cluster: ClusterView;
+  readonly #network: Pick<Network, 'connected'>;
+  readonly #record: RecordEvent;
+  readonly #ledTerms = new WeakMap<ReplicaHandle, number>();
+  /** The members, each with the time at which this process first saw it. */
+  readonly #members = new Map<number, number>();
+  readonly #unreachable = new Set<number>();
+
+  constructor(cluster: ClusterView, network: Pick<Network, 'connected'>, record: RecordEvent, now: number) {
+    this.#cluster = cluster;
+    this.#network = network;
+    this.#record = record;
+    for (const node of cluster.membership.ids) this.#members.set(node, now);
+  }
+
+  onRoleChange(replica: ReplicaHandle): void {
+    const { role, term, groupId } = replica;
+    if (role !== 'leader' || this.#ledTerms.get(replica) === term) return;
+    this.#ledTerms.set(replica, term);
+    const { nodeId, membership } = this.#cluster;
+    // The first election is part of forming a cluster, and a single node elects itself at every start.
+    if (membership.ids.length === 1 || term === 1) return;
+    if (groupId === META_GROUP) this.#record({ type: 'election', message: `node ${nodeId} became the leader in term ${term}` });
+    else this.#record({ type: 'shard-election', shard: groupId, message: `node ${nodeId} became the leader of shard ${groupId} in term ${term}` });
+  }
+
+  tick(now: number): void {
+    this.#checkMembers(now);
+    for (const [node, since] of this.#members) if (node !== this.#cluster.nodeId) this.#checkPeer(node, now - since);
+  }
+
+  /** Every node follows the membership, but only the leader records its changes. */
+  #checkMembers(now: number): void {
+    const { ids } = this.#cluster.membership;
+    const isLeader = this.#cluster.metaReplica.role === 'leader';
+    for (const node of ids) {
+      if (this.#members.has(node)) continue;
+      this.#members.set(node, now);
+      if (isLeader) this.#record({ type: 'node-joined', node, message: `node ${node} joined the cluster` });
+    }
+    if (ids.length === this.#members.size) return;
+    for (const node of this.#members.keys()) {
+      if (ids.includes(node)) continue;
+      this.#members.delete(node);
+      this.#unreachable.delete(node);
+      if (isLeader) this.#record({ type: 'node-removed', node, message: `node ${node} was removed from the cluster` });
+    }
+  }
+
+  #checkPeer(node: number, knownForMs: number): void {
+    const { nodeId, electionTimeoutMs } = this.#cluster;
+    if (this.#network.connected(node)) {
+      if (this.#unreachable.delete(node) && this.#reportsOn(node))
+        this.#record({ type: 'node-reachable', node, message: `node ${node} is reachable again from node ${nodeId}` });
+    } else if (!this.#unreachable.has(node)) {
+      const { ms, wasConnected } = this.#cluster.disconnectedFor(node);
+      if (wasConnected ? ms < electionTimeoutMs : knownForMs < STARTUP_GRACE_MS) return;
+      this.#unreachable.add(node);
+      if (this.#reportsOn(node)) this.#record({ type: 'node-unreachable', node, message: `node ${node} is unreachable from node ${nodeId}` });
+    }
+  }
+
+  /** Among connected nodes, the one with the lowest id reports. Unlike a leader, it also exists without a quorum. */
+  #reportsOn(node: number): boolean {
+    const { nodeId, membership } = this.#cluster;
+    return !membership.ids.some((other) => other < nodeId && other !== node && this.#network.connected(other));
+  }
+}
+
+/** Returns a logger that also records the structured log events of shard placement and of the autopilot. */
+export function recordingLogger(logger: Logger, record: RecordEvent): Logger {
+  const log = (level: 'debug' | 'info' | 'warn' | 'error'): Logger['info'] => (message, fields) => {
+    logger[level](message, fields);
+    const { event, shard, nodes, from, by } = fields ?? {};
+    const subject = { node: undefined, shard: Number(shard) };
+    const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
+    if (event === 'shard-split') record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
+    else if (event === 'shard-moved') record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
+    else if (event === 'vote-moved') record({ type: 'admin', message });
+  };
+  return { debug: log('debug'), info: log('info'), warn: log('warn'), error: log('error') };
+}

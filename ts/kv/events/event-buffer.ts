@@ -1,0 +1,67 @@
+import { ringOf, type StoredEvent } from '../../proto/events.js';
+
+/** The different events of one type in a batch. Further ones are only counted. */
+const DISTINCT_MAX = 8;
+/** The users for whom those further events are counted separately. */
+const COUNTED_USERS_MAX = 4;
+/** The limit of native/core/src/store/apply/events.rs. */
+const EVENT_BYTES_MAX = 1024;
+const TEXT_LENGTH_MAX = 400;
+
+/** Holds and coalesces the events that a node has not sent yet. Each type has its own bound. */
+export class EventBuffer {
+  /** Ordered by their last occurrence. */
+  readonly #events = new Map<string, StoredEvent>();
+  readonly #sizeByType = new Map<string, number>();
+
+  get isEmpty(): boolean {
+    return this.#events.size === 0;
+  }
+
+  add(newEvent: StoredEvent): void {
+    const event = shorten(newEvent, TEXT_LENGTH_MAX);
+    if (this.#tryAdd(event, DISTINCT_MAX)) return;
+    const { timeMs, type, user, deletedCount } = event;
+    const summary = { timeMs, type, deletedCount, message: `further ${type} events` };
+    if (!this.#tryAdd({ ...summary, user }, DISTINCT_MAX + COUNTED_USERS_MAX)) this.#tryAdd(summary, Number.POSITIVE_INFINITY);
+  }
+
+  /** Empties the buffer, and returns its events as the value of an `events` command. */
+  take(): string {
+    const lines = [...this.#events.values()].map(encodeLine);
+    this.#events.clear();
+    this.#sizeByType.clear();
+    return lines.join('\n');
+  }
+
+  #tryAdd(event: StoredEvent, sizeMax: number): boolean {
+    const { type, node, shard, user, message, detail } = event;
+    const key = JSON.stringify([type, node, shard, user, message, detail]);
+    const earlier = this.#events.get(key);
+    if (earlier === undefined) {
+      const size = this.#sizeByType.get(type) ?? 0;
+      if (size >= sizeMax) return false;
+      this.#sizeByType.set(type, size + 1);
+    }
+    this.#events.delete(key);
+    this.#events.set(key, earlier === undefined ? event : coalesce(earlier, event));
+    return true;
+  }
+}
+
+function coalesce({ count = 1, deletedCount = 0 }: StoredEvent, next: StoredEvent): StoredEvent {
+  return { ...next, count: count + 1, deletedCount: deletedCount + (next.deletedCount ?? 0) || undefined };
+}
+
+function shorten(event: StoredEvent, lengthMax: number): StoredEvent {
+  const cut = (text: string): string => (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
+  const { message, detail, user } = event;
+  return { ...event, message: cut(message), detail: detail && cut(detail), user: user && cut(user) };
+}
+
+function encodeLine(event: StoredEvent): string {
+  let json = JSON.stringify(event);
+  for (let length = TEXT_LENGTH_MAX / 2; length > 0 && Buffer.byteLength(json) > EVENT_BYTES_MAX; length >>= 1)
+    json = JSON.stringify(shorten(event, length));
+  return String.fromCharCode('a'.charCodeAt(0) + ringOf(event.type)) + json;
+}

@@ -1,0 +1,98 @@
+// Records the events that request frames cause. This happens on the node that receives a request from its client,
+// because only that node knows the user.
+import { EraftError } from '../../base/errors.js';
+import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { malformed } from '../../proto/table-reader.js';
+import { ANONYMOUS_USER } from '../auth/access-control.js';
+import type { AuditAction } from '../auth/audit.js';
+import { FrameAuditor, isAuditedKind } from '../auth/frame-auditor.js';
+import { readResponse } from '../internal-client.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import { auditEvent, type RecordEvent, rangeDeletionEvent } from './event.js';
+
+const OBSERVED_COMMANDS = [COMMAND.deleteRange, COMMAND.events];
+/** More than an event shows of a key. */
+const BOUND_BYTES_MAX = 256;
+
+/** The bounds of a batch's range deletions, by the position of the command. */
+type Deletions = ReadonlyMap<number, readonly [first: Uint8Array, end: Uint8Array]>;
+
+export class RequestEvents {
+  readonly #record: RecordEvent;
+  readonly #auditors = new WeakMap<Requester, FrameAuditor>();
+
+  constructor(record: RecordEvent) {
+    this.#record = record;
+  }
+
+  /** @throws EraftError ERAFT_BAD_REQUEST */
+  onRequest(frame: Uint8Array, pending: PendingRequest): void {
+    const { isInternal, isShared, caller } = pending.requester;
+    if (isInternal || isShared) return;
+    if (pending.isWrite) this.#observeWrite(frameBody(frame), pending);
+    else if (caller === undefined && isAuditedKind(pending.kind)) this.#observeEmbeddedAction(frame, pending);
+  }
+
+  #observeWrite(body: Uint8Array, pending: PendingRequest): void {
+    if (!hasCommandKind(body, OBSERVED_COMMANDS)) return;
+    const deletions = deletionsIn(body);
+    const { caller } = pending.requester;
+    const record: RecordEvent = caller === undefined ? this.#record : (event) => caller.recordEvent(event);
+    pending.observeResponses((frame) => {
+      const response = readResponse(frame, FRAME.writeReply);
+      if (!EraftError.is(response)) recordResults(response, deletions, pending.group, record);
+      else if (response.outcome === 'unknown') recordUnknown(deletions, record);
+    });
+  }
+
+  /** The application that embeds the node is not audited, so its actions do not arrive through the audit log. */
+  #observeEmbeddedAction(frame: Uint8Array, pending: PendingRequest): void {
+    const auditor = this.#auditors.get(pending.requester) ?? new FrameAuditor();
+    this.#auditors.set(pending.requester, auditor);
+    const beginAudit = ({ action, details }: AuditAction) => (outcome: string) => {
+      const event = auditEvent(action, details, outcome);
+      if (event !== undefined) this.#record(event);
+    };
+    auditor.onRequest({ whoami: ANONYMOUS_USER, beginAudit }, frame);
+    pending.observeResponses((response) => auditor.onResponse(response));
+  }
+}
+
+function deletionsIn(body: Uint8Array): Deletions {
+  const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
+  const deletions = new Map<number, [Uint8Array, Uint8Array]>();
+  let [position, partsLeft] = [0, 0];
+  for (const { kind, key, value, parts } of decodeCommands(body)) {
+    if (partsLeft-- > 0) continue;
+    if (kind === COMMAND.events) throw malformed('an events command, which only nodes may send');
+    if (kind === COMMAND.deleteRange) deletions.set(position, [copy(key), copy(value)]);
+    partsLeft = parts;
+    position++;
+  }
+  return deletions;
+}
+
+function recordResults(body: Uint8Array, deletions: Deletions, shard: number, record: RecordEvent): void {
+  let results: ResultReader;
+  try {
+    results = new ResultReader(body);
+  } catch {
+    recordUnknown(deletions, record); // The response came from a faulty peer.
+    return;
+  }
+  if (results.status !== BATCH_STATUS.applied) return;
+  for (let position = 0; results.next(); position++) {
+    const bounds = deletions.get(position);
+    if (results.commandStatus === COMMAND_STATUS.conditionFailed) {
+      for (let left = results.conditionCount; left > 0; left--) results.next();
+    } else if (bounds !== undefined && results.commandStatus === COMMAND_STATUS.ok && results.number > 0)
+      record({ ...rangeDeletionEvent(...bounds, results.number), shard, writeId: `${shard}/${results.firstRevision + position}` });
+  }
+}
+
+function recordUnknown(deletions: Deletions, record: RecordEvent): void {
+  for (const bounds of deletions.values()) record(rangeDeletionEvent(...bounds, undefined));
+}
