@@ -28,6 +28,7 @@ import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
 import { ERRORS, EraftError } from '../base/errors.js';
+import type { Logger } from '../base/logger.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
 import type { MultiRaftService } from '../multiraft/dependencies.js';
@@ -176,7 +177,7 @@ export class KvService implements MultiRaftService {
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
   readonly #localShards: LocalShards;
   readonly #backupSource: BackupSource;
-readonly #continuousBackup: ContinuousBackup;
+  readonly #continuousBackup: ContinuousBackup;
   readonly #placement: PlacementHandler;
   readonly #statusCollector: StatusCollector;
   readonly #clusterEvents: ClusterEvents;
@@ -269,8 +270,8 @@ readonly #continuousBackup: ContinuousBackup;
     const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore };
     this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
     const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
-const continuousBackup = this.#createContinuousBackup();
-this.#continuousBackup = continuousBackup;
+    const continuousBackup = this.#createContinuousBackup(logger);
+    this.#continuousBackup = continuousBackup;
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
     const loadReportIntervalMs = deps.cpu?.intervalMs ?? CPU_SAMPLE_INTERVAL_MS;
     const loadReporter = new LoadReporter(deps.cpu, this.#shards, (report) => commands.sendLoadReport(report));
@@ -295,7 +296,7 @@ this.#continuousBackup = continuousBackup;
       this.#clusterEvents,
       members,
       backups,
-continuousBackup,
+      continuousBackup,
       crossShardSnapshots,
       compactions,
       router,
@@ -362,7 +363,7 @@ continuousBackup,
     if (this.#router.isClosed) return;
     this.eventLog.close();
     this.#router.close(makeError);
-this.#continuousBackup.close();
+    this.#continuousBackup.close();
     this.readRoutes.stop(makeError(/* inDoubt */ false));
     this.#crossShardSnapshots.close(makeError(/* inDoubt */ false));
     // Fail the requests that the shards hold before all others. Only a shard knows which of its writes were never
@@ -499,7 +500,9 @@ this.#continuousBackup.close();
   }
 
   /** The state of continuous backup as this node knows it, or undefined if it is off. */
-get backupStatus(): BackupStatus | undefined { return this.#continuousBackup.status; }
+  get backupStatus(): BackupStatus | undefined {
+    return this.#continuousBackup.status;
+  }
 
   /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
@@ -718,14 +721,20 @@ get backupStatus(): BackupStatus | undefined { return this.#continuousBackup.sta
     );
   }
 
-#createContinuousBackup(): ContinuousBackup {
-const { cluster, wallClocks } = this.#deps;
-const { random, logger, openBackupTarget } = this.#settings;
-return new ContinuousBackup({
-cluster, source: this.#backupSource, clock: this.#clock,
-// One clock that is far ahead must not make backups expire.
-unixMs: () => wallClocks.now().earliest, random, logger, openTarget: openBackupTarget });
-}
+  #createContinuousBackup(logger: Logger): ContinuousBackup {
+    const { cluster, wallClocks } = this.#deps;
+    const { random, openBackupTarget } = this.#settings;
+    return new ContinuousBackup({
+      cluster,
+      source: this.#backupSource,
+      clock: this.#clock,
+      // One clock that is far ahead must not make backups expire.
+      unixMs: () => wallClocks.now().earliest,
+      random,
+      logger,
+      openTarget: openBackupTarget,
+    });
+  }
 
   #createSplitter(): AutoSplitter {
     const { cluster, turns, tags, storage } = this.#deps;
@@ -760,7 +769,7 @@ unixMs: () => wallClocks.now().earliest, random, logger, openTarget: openBackupT
       vitals,
       usage,
       hasAuth: this.#settings.users.auth,
-backupStatus: () => this.backupStatus,
+      backupStatus: () => this.backupStatus,
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,
         blockedTransactions: this.#localShards.blockedTransactions,

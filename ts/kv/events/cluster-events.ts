@@ -32,8 +32,14 @@ export class ClusterEvents {
     const { nodeId, membership } = this.#cluster;
     // The first election is part of forming a cluster, and a single node elects itself at every start.
     if (membership.ids.length === 1 || term === 1) return;
-    if (groupId === META_GROUP) this.#record({ type: 'election', message: `node ${nodeId} became the leader in term ${term}` });
-    else this.#record({ type: 'shard-election', shard: groupId, message: `node ${nodeId} became the leader of shard ${groupId} in term ${term}` });
+    if (groupId === META_GROUP)
+      this.#record({ type: 'election', message: `node ${nodeId} became the leader in term ${term}` });
+    else
+      this.#record({
+        type: 'shard-election',
+        shard: groupId,
+        message: `node ${nodeId} became the leader of shard ${groupId} in term ${term}`,
+      });
   }
 
   tick(now: number): void {
@@ -68,7 +74,8 @@ export class ClusterEvents {
       const { ms, wasConnected } = this.#cluster.disconnectedFor(node);
       if (wasConnected ? ms < electionTimeoutMs : knownForMs < STARTUP_GRACE_MS) return;
       this.#unreachable.add(node);
-      if (this.#reportsOn(node)) this.#record({ type: 'node-unreachable', node, message: `node ${node} is unreachable from node ${nodeId}` });
+      if (this.#reportsOn(node))
+        this.#record({ type: 'node-unreachable', node, message: `node ${node} is unreachable from node ${nodeId}` });
     }
   }
 
@@ -79,16 +86,21 @@ export class ClusterEvents {
   }
 }
 
-/** Returns a logger that also records the structured log events of shard placement and of the autopilot. */
+/** Returns a logger that also records the structured log events of placement, the autopilot and continuous backup. */
 export function recordingLogger(logger: Logger, record: RecordEvent): Logger {
-  const log = (level: 'debug' | 'info' | 'warn' | 'error'): Logger['info'] => (message, fields) => {
-    logger[level](message, fields);
-    const { event, shard, nodes, from, by } = fields ?? {};
-    const subject = { node: undefined, shard: Number(shard) };
-    const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
-    if (event === 'shard-split') record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
-    else if (event === 'shard-moved') record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
-    else if (event === 'vote-moved') record({ type: 'admin', message });
-  };
+  const log =
+    (level: 'debug' | 'info' | 'warn' | 'error'): Logger['info'] =>
+    (message, fields) => {
+      logger[level](message, fields);
+      const { event, shard, nodes, from, by } = fields ?? {};
+      const subject = { node: undefined, shard: Number(shard) };
+      const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
+      if (event === 'shard-split')
+        record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
+      else if (event === 'shard-moved')
+        record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
+      else if (event === 'vote-moved') record({ type: 'admin', message });
+      else if (String(event).startsWith('backup-')) record({ type: event as `backup-${string}`, message });
+    };
   return { debug: log('debug'), info: log('info'), warn: log('warn'), error: log('error') };
 }
