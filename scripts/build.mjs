@@ -101,6 +101,22 @@ async function bundleTupleLayer() {
   writeIfChanged(join(BUILD, 'ts/client/tuple-layer.js'), outputFiles[0].text);
 }
 
+/** Replaces tsc's output for ts/backup/s3-sdk.ts, which explains why. */
+async function bundleS3Sdk() {
+  const esbuild = await import('esbuild');
+  const { outputFiles } = await esbuild.build({
+    absWorkingDir: ROOT,
+    entryPoints: ['ts/backup/s3-sdk.ts'],
+    bundle: true,
+    platform: 'node',
+    format: 'esm',
+    mainFields: ['module', 'main'],
+    footer: { js: `/*\n${['@aws-sdk/client-s3', '@smithy/core'].map(licence).join('\n\n')}*/` },
+    write: false,
+  });
+  writeIfChanged(join(BUILD, 'ts/backup/s3-sdk.js'), outputFiles[0].text);
+}
+
 /** Bundles the web console and the charts of `eraft bench` into build/ts/console, with their libraries' licences. */
 async function bundleConsole() {
   const esbuild = await import('esbuild');
@@ -143,6 +159,7 @@ export async function build({ forTests = false } = {}) {
   await runPackage('tsc', ['-p', '.'], { show: true });
   removeOrphanedOutput();
   await bundleTupleLayer();
+  await bundleS3Sdk();
   await bundleConsole();
 }
 

@@ -28,7 +28,7 @@ export class S3Target implements BackupTarget {
   readonly location: string;
   readonly #s3: S3Location;
   readonly #timeoutMs: number;
-  #client: S3 | undefined;
+  #client: Promise<S3> | undefined;
 
   constructor(location: string, s3: S3Location, timeoutMs = TIMEOUT_MS) {
     this.location = location;
@@ -131,7 +131,8 @@ export class S3Target implements BackupTarget {
     signal?.addEventListener('abort', abort);
     try {
       this.#client ??= createClient(this.#s3);
-      return await Promise.race([request(this.#client, { abortSignal: controller.signal }), aborted]);
+      const response = this.#client.then((client) => request(client, { abortSignal: controller.signal }));
+      return await Promise.race([response, aborted]);
     } catch (error) {
       throwIfAborted(signal);
       if (EraftError.is(error)) throw error;
@@ -156,18 +157,11 @@ function describeFailure(error: unknown): string {
   return `${reason}. Check the bucket, the region, the credentials and their permissions.`;
 }
 
-/** Loads the SDK from the installed eraft package, like the addon, so that bundlers do not include it. */
-function loadSdk(): typeof import('@aws-sdk/client-s3') {
-  const { createRequire } = process.getBuiltinModule('node:module');
-  // In a CommonJS bundle, `import.meta` is empty and `__filename` is the path of the bundle.
-  const manifestPath = createRequire(import.meta.url ?? __filename).resolve('eraft/package.json');
-  return createRequire(manifestPath)('@aws-sdk/client-s3');
-}
-
-function createClient({ endpoint, region }: S3Location): S3 {
-  // The warning is about later versions of the SDK. eraft ships this one with its dependencies (`bundleDependencies`).
+async function createClient({ endpoint, region }: S3Location): Promise<S3> {
+  const sdk = await import('./s3-sdk.js');
+  // The warning is about later versions of the SDK than the bundled one.
   process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED ??= 'true';
-  const client = new (loadSdk().S3)({
+  const client = new sdk.S3({
     ...(endpoint === undefined ? { followRegionRedirects: true } : { endpoint, forcePathStyle: true }),
     region: region ?? (process.env.AWS_REGION || 'us-east-1'),
     // The signature already covers the body, and many S3-compatible servers reject the additional checksums.
