@@ -31,6 +31,8 @@ const GROUPS = {
       'state-machine/simulation',
       'kv/upgrades',
       'kv/incremental-backups',
+      'kv/backup-schedule',
+      'scenarios/continuous-backup',
     ],
     ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/outcome-resolver', 'scenarios/power-failure'],
     ...['scenarios/shards/auto-split', 'scenarios/shards/concurrent', 'scenarios/shards/partial-partition'],

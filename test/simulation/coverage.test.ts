@@ -223,6 +223,7 @@ test('Redis, users, backups and HTTP watches work during a rolling restart, and 
   const { log, events } = await runOnce();
   assertHappened(events, { event: 'rolling-restart-finished' });
   assertHappened(events, { event: 'backup-taken' });
+  assertHappened(events, { event: 'incremental-backup' });
   for (const command of ['GET', 'MGET', 'EXEC', 'EVAL']) assertHappened(events, { event: 'redis-reply', command });
   for (const result of ['served', 'ERAFT_FORBIDDEN']) assertHappened(events, { event: 'user-request', result });
   assertHappened(events, { event: 'user-request', token: 'revoked' });

@@ -221,6 +221,7 @@ export class SimulatedNode extends SimulatedDisk {
       logger: this.#createLogger(),
       ...options,
       environment: {
+        ...options.environment,
         clock,
         random,
         unixMs: this.unixMs,

@@ -7,6 +7,8 @@
 // result depends only on the backup.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { Catalog, type Chain } from '../../ts/backup/catalog.js';
+import { type BackupHistory, pointKey } from './continuous-backup-workload.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
@@ -33,8 +35,7 @@ export function checkRestore(backup: TakenBackup): Promise<void> {
   return withTempDir(async (root) => {
     const [file, dir] = [join(root, 'backup'), join(root, 'data')];
     await writeFile(file, backup.file);
-    const conf = encodeGroupConf(initialConf([1], BUILD.levels.at(-1) ?? BUILD.levels[0]));
-    await restoreDataDir(file, conf, { ...STORAGE, dir, nodeId: 1, bootstrapId: computeBootstrapId('eraft', [1]) });
+    await restore(file, dir);
     await using node = await KvNode.open({ dir, storage: STORAGE });
     await node.ready();
     await repeatLastWrites(node, backup);
@@ -54,4 +55,50 @@ async function repeatLastWrites(node: KvNode, { hasAccessControl, value }: Taken
   const write = { operations: [{ increment: COUNTER_KEY, by: 1 }], when: [] };
   for (let sequence = Math.max(1, value - REPEATED_WRITES_MAX + 1); sequence <= value; sequence++)
     await writer.write({ ...sender, key: `backup-${sequence}` }, write, TIMEOUT_MS);
+}
+
+/** Checks RestorePointExact (continuous-backup-workload.ts) for the newest point, and for the end of the longest chain. */
+export async function checkRestorePoints(history: BackupHistory): Promise<void> {
+  history.target.intercept = undefined;
+  const catalog = await Catalog.open(history.target);
+  const chains = catalog.chains();
+  const longest = chains.toSorted((a, b) => b.increments.length - a.increments.length)[0];
+  for (const chain of new Set([longest, chains.at(-1)]))
+    if (chain !== undefined) await withTempDir((root) => checkChain(catalog, chain, history, root));
+}
+
+async function checkChain(
+  catalog: Catalog,
+  chain: Chain,
+  { writes, hadWrongClock }: BackupHistory,
+  root: string,
+): Promise<void> {
+  const dir = join(root, 'data');
+  const { full, increments } = await catalog.download(chain, root);
+  await restore(full, dir, increments);
+  await using node = await KvNode.open({ dir, storage: STORAGE });
+  await node.ready();
+  await using kv = new KeyValueClient({ transport: new LocalTransport(node.service), timeoutMs: TIMEOUT_MS });
+  const isPresent = await Promise.all(writes.map(async (_, index) => (await kv.get(pointKey(index))) !== undefined));
+  const { sequence, startedAtMs, timeMs } = chain.point;
+  for (const [index, { beganAtMs, acknowledgedAtMs = Number.POSITIVE_INFINITY }] of writes.entries()) {
+    const isRequired = isPresent[index + 1] || (!hadWrongClock && acknowledgedAtMs < startedAtMs);
+    const isForbidden = !hadWrongClock && beganAtMs > timeMs;
+    if (isPresent[index] ? isForbidden : isRequired)
+      throw new Violation(
+        'RestorePointExact',
+        `point ${sequence} ${isPresent[index] ? 'has' : 'lacks'} write ${index}`,
+      );
+  }
+}
+
+async function restore(file: string, dir: string, increments: string[] = []): Promise<void> {
+  const conf = encodeGroupConf(initialConf([1], BUILD.levels.at(-1) ?? BUILD.levels[0]));
+  await restoreDataDir(
+    file,
+    conf,
+    { ...STORAGE, dir, nodeId: 1, bootstrapId: computeBootstrapId('eraft', [1]) },
+    /* keepRemainingTtls */ false,
+    { increments },
+  );
 }

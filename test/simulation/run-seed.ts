@@ -5,7 +5,7 @@ import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, overridesOf, type RunOptions } from './options.js';
-import { checkRestore } from './restore-check.js';
+import { checkRestore, checkRestorePoints } from './restore-check.js';
 import { type ClusterHistory, Simulation, type SimulationOutcome } from './simulation.js';
 
 /** The report of a run. It is plain data, so that a worker can send it to its parent process. */
@@ -71,7 +71,7 @@ interface Verdict {
   readonly details: string;
 }
 
-async function checkOutcome({ violation, histories, backups }: SimulationOutcome): Promise<Verdict> {
+async function checkOutcome({ violation, histories, backups, backupHistory }: SimulationOutcome): Promise<Verdict> {
   if (violation !== null) return verdictOf(violation);
   for (const clusterHistory of histories) {
     const verdict = checkLinearizability(clusterHistory);
@@ -79,6 +79,7 @@ async function checkOutcome({ violation, histories, backups }: SimulationOutcome
   }
   try {
     for (const backup of backups) await checkRestore(backup);
+    await checkRestorePoints(backupHistory);
   } catch (error) {
     return verdictOf(error);
   }

@@ -22,6 +22,7 @@
 // - lease-workload.ts: reads under leases, and changes of their setting
 // - redis-workload.ts, access-workload.ts: Redis pipelines, transactions and scripts; users and revocations
 // - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
+// - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
 // - members/: simulated administrators who change the membership, and split and move shards
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
@@ -32,6 +33,8 @@ import { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { AccessWorkload } from './access-workload.js';
+import { MemoryTarget } from '../support/memory-target.js';
+import { type BackupHistory, ContinuousBackupWorkload } from './continuous-backup-workload.js';
 import { BackupWorkload, type TakenBackup } from './backup-workload.js';
 import { CallbackTransaction } from './callback-transaction.js';
 import { ClientLoops, type WorkloadDeps } from './client-loops.js';
@@ -82,6 +85,7 @@ export interface SimulationOutcome {
   readonly histories: readonly ClusterHistory[];
   /** The backups to restore. */
   readonly backups: readonly TakenBackup[];
+  readonly backupHistory: BackupHistory;
 }
 
 /** The operations that clients ran against one cluster. */
@@ -144,6 +148,7 @@ export class Simulation implements SimulationContext {
   readonly #loops: ClientLoops;
   readonly #accessWorkload: AccessWorkload;
   readonly #backupWorkload: BackupWorkload;
+  readonly #continuousBackup: ContinuousBackupWorkload;
   /** The terms in which the meta group (the Raft group with the cluster's metadata) had a leader. */
   readonly #leaderTerms = new Set<number>();
   readonly #crossShardCounts: CrossShardCounts = {};
@@ -164,10 +169,11 @@ export class Simulation implements SimulationContext {
     const diskPrng = new Prng(options.seed, 'disks');
     const ids = Array.from({ length: options.nodes }, (_, i) => i + 1);
     const clockRates = new Map(ids.map((id) => [id, drawClockRate(options, clockPrng)]));
+    const backupTarget = new MemoryTarget();
     this.cluster = new Cluster({
       ids,
       random: new Prng(options.seed, 'replicas').next,
-      options: nodeOptions(options),
+      options: { ...nodeOptions(options), environment: { openBackupTarget: () => backupTarget } },
       labelsOf: (machineId) => nodeLabels(options, machineId),
       sessionsMax: options.sessionsMax,
       clockRateOf: (id) => clockRates.get(id) ?? 1,
@@ -257,6 +263,7 @@ export class Simulation implements SimulationContext {
     const hasLostData = (node: SimulatedNode): boolean => this.faultBudget.wasEverLost(node);
     this.#accessWorkload = new AccessWorkload({ ...this.#workloadDeps, hasLostData });
     this.#backupWorkload = new BackupWorkload(this.#workloadDeps);
+    this.#continuousBackup = new ContinuousBackupWorkload(this.#workloadDeps, this, backupTarget);
     this.#livenessPhase = new LivenessPhase({
       options,
       cluster,
@@ -392,6 +399,7 @@ export class Simulation implements SimulationContext {
       hash: this.trace.hash,
       histories: this.#histories,
       backups: this.#backupWorkload.backups,
+      backupHistory: this.#continuousBackup.history,
     };
   }
 
@@ -430,6 +438,7 @@ export class Simulation implements SimulationContext {
     this.#coordination.startHttpWatcher(this.clientNetwork, this.#loops.processOf(1), () => this.nodes);
     this.#accessWorkload.start();
     this.#backupWorkload.start();
+    this.#continuousBackup.start();
     new RedisWorkload(this.#workloadDeps).start();
     const groupOf = (key: string): number => this.checker.groupOf(key);
     new LeaseWorkload({ sim: this, history: this.history, keys: this.#workload.keys, groupOf }).start();

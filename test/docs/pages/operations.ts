@@ -63,6 +63,15 @@ async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise
   );
 }
 
+async function testContinuousBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await sandbox.addMachine();
+  await machine.start('eraft serve --data-dir ./data');
+  await machine.run(takeSnippet('backup enable').replace('/mnt', '.'), /is on/);
+  await machine.retryUntil(takeSnippet('backup status'), /retention 30 days\nrecoverable: /);
+  await machine.run('eraft status', /newest restore point/);
+  await machine.run(takeSnippet('backup disable'), /is off/);
+}
+
 async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const cluster = await OperatedCluster.deploy(sandbox);
   const { workstation } = cluster;
@@ -97,6 +106,7 @@ async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Prom
 
 export const OPERATIONS_DOC_TESTS: DocTests = {
   'docs/how-to/operate/load-test.md': testLoadTest,
+  'docs/how-to/operate/continuous-backup.md': testContinuousBackup,
   'docs/how-to/operate/backup.md': testBackup,
   'docs/how-to/operate/replace-node.md': testReplaceNode,
 
