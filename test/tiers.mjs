@@ -79,6 +79,7 @@ const REQUIREMENTS = {
   'cli/pseudo-terminal': ['Linux', 'script'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
+  'cluster/point-in-time-recovery': ['rclone'],
   'docs/commands': [
     'Linux',
     'user namespaces',

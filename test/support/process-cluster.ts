@@ -47,6 +47,8 @@ export interface ClusterOptions {
   readonly faultyDisks?: boolean;
   /** Additional flags for `eraft serve`. */
   readonly flags?: readonly string[];
+  /** Additional environment variables for the nodes. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 /** A port on which no process listens. */
@@ -284,8 +286,9 @@ export class ProcessCluster {
   }
 
   #environment(id: number): NodeJS.ProcessEnv {
-    if (!this.#options.faultyDisks) return process.env;
-    return { ...process.env, LD_PRELOAD: this.#faultLibraryPath, ERAFT_DISK_FAULTS: this.#faultFilePrefix(id) };
+    const env = { ...process.env, ...this.#options.env };
+    if (!this.#options.faultyDisks) return env;
+    return { ...env, LD_PRELOAD: this.#faultLibraryPath, ERAFT_DISK_FAULTS: this.#faultFilePrefix(id) };
   }
 
   /** Returns the port under which `peer` appears in the `--peers` flag of node `id`. */
