@@ -167,6 +167,18 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
         await page.getByRole('link', { name: 'Overview' }).click();
         await Promise.all([cluster.start(1), cluster.start(2)]);
         await waitForText(page, /Nodes up\s*2 of 3\s*Shards available\s*2 of 2/);
+
+        // With all nodes back, the crashes still need attention.
+        await cluster.start(3);
+        await waitForText(page, /Nodes up\s*3 of 3/);
+        await waitForText(page.locator('.health'), '3 crashes');
+        await waitForText(page.getByRole('status'), 'Needs attention');
+        await page.getByRole('link', { name: 'Events' }).click();
+        await page.getByLabel('Type').selectOption('crash');
+        await eventually(async () =>
+          assert.deepEqual(await page.locator('.events .badge').allInnerTexts(), ['crash', 'crash', 'crash']),
+        );
+        await assertAccessible(page);
       },
       { ...PHONE_CONTEXT, colorScheme: 'dark' },
     ));

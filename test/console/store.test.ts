@@ -159,6 +159,48 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
       });
     }));
 
+  test('shows the recoverable range, and needs attention while backups fail', () =>
+    withTempDir((target) =>
+      withStore((store, url) =>
+        visit(url, async (page) => {
+          const section = page.getByRole('region', { name: 'Backup' });
+          await waitForText(section, 'eraft backup enable');
+          await store.cluster.setBackup({ target });
+          await waitForText(section, /\d m?s old/);
+          const status = await store.status();
+          const from = await section.locator('time').first().getAttribute('datetime');
+          assert.equal(Date.parse(String(from)), status.backup?.ranges[0]?.fromMs);
+          const backup = { ...status.backup, problem: 'no space left', gaps: [{ fromMs: 1, toMs: 2 }] };
+          await page.route('**/v1/status*', (route) => route.fulfill({ json: { ...status, backup } }));
+          await waitForText(page.locator('.health.warning'), backup.problem);
+          await waitForText(section, '1 gap');
+          await assertAccessible(page);
+        }),
+      ),
+    ));
+
+  test('pages through events, and does not warn about old crashes', () =>
+    withStore((_, url) =>
+      visit(url, async (page) => {
+        const events = Array.from({ length: 52 }, (_, i) => ({
+          id: 52 - i,
+          timeMs: 1,
+          type: 'crash',
+          message: `<b>${52 - i}`,
+        }));
+        await page.route('**/v1/events*', (route) => {
+          const before = Number(new URL(route.request().url()).searchParams.get('before') ?? 53);
+          return route.fulfill({ json: events.filter(({ id }) => id < before) });
+        });
+        await page.reload();
+        await waitForText(page, /^0 crashes/);
+        await page.getByRole('link', { name: 'Events' }).click();
+        await button(page, 'Next').click();
+        await waitForText(page, /^<b>1$/);
+        assert.deepEqual(await page.locator('.message bdi').allInnerTexts(), ['<b>2', '<b>1']);
+      }),
+    ));
+
   test('displays markup and binary data literally, and saves the same bytes', () =>
     withStore(async (store, url) => {
       const markup = '<img src=//evil.example onerror=alert(1)>';

@@ -3,12 +3,16 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { type Diagnosis, diagnose } from '../doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint } from '../doctor/trend.js';
+import type { ClusterEvent } from '../proto/events.js';
 import type { ClusterStatus } from '../proto/status.js';
 import type { Whoami } from '../proto/users.js';
 import { errorMessage, httpStatusOf, poll, requestJson } from './api.js';
+import { withRecentCrashes } from './crashes.js';
 import { computeUsage, type Usage } from './usage.js';
 
 const POLL_INTERVAL_MS = 1_000;
+/** Longer, because the node reads the whole event log for each request. */
+export const EVENTS_INTERVAL_MS = 3_000;
 /** Short, so that a hung node is not shown as healthy for long. */
 const POLL_TIMEOUT_MS = 6_000;
 
@@ -17,6 +21,8 @@ export interface ClusterSnapshot {
   readonly fetchedAt: Date;
   readonly status: ClusterStatus;
   readonly diagnosis: Diagnosis;
+  /** Undefined until the event log has been read. `fetchedAt` is a reading of `performance.now()`. */
+  readonly crashes: { readonly events: readonly ClusterEvent[]; readonly fetchedAt: number } | undefined;
   readonly usage: Usage;
   readonly points: readonly TrendPoint[];
 }
@@ -47,23 +53,36 @@ export function useClusterState(withShardUsage: boolean): ClusterState {
   return state;
 }
 
+/** Keeps the previous result if it is fresh, or if the request fails. */
+async function fetchCrashes(previous: ClusterSnapshot['crashes']): Promise<ClusterSnapshot['crashes']> {
+  const fetchedAt = performance.now();
+  if (previous && fetchedAt - previous.fetchedAt < EVENTS_INTERVAL_MS) return previous;
+  return requestJson<ClusterEvent[]>('events?type=crash', { signal: AbortSignal.timeout(EVENTS_INTERVAL_MS) }).then(
+    (events) => ({ events, fetchedAt }),
+    () => previous,
+  );
+}
+
 async function fetchClusterState(previous: ClusterState, withShardUsage: boolean): Promise<ClusterState> {
   const requestInit = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
   try {
     const user = await requestJson<Whoami>('whoami', requestInit);
     if (!user.admin && !user.monitor) return { user };
     const points = previous.snapshot?.points ?? [];
-    const [status, newPoints] = await Promise.all([
+    const [status, newPoints, crashes] = await Promise.all([
       requestJson<ClusterStatus>(`status?usage=${withShardUsage}`, requestInit),
       // The chart data is optional: an overloaded node rejects this request, but still serves the status.
       requestJson<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, requestInit).catch(() => []),
+      fetchCrashes(previous.snapshot?.crashes),
     ]);
+    const nowMs = status.nodes.find(({ id }) => id === status.answeredBy)?.vitals?.timeMs ?? Date.now();
     return {
       user,
       snapshot: {
         fetchedAt: new Date(),
         status,
-        diagnosis: diagnose(status),
+        diagnosis: withRecentCrashes(diagnose(status), crashes?.events, nowMs),
+        crashes,
         usage: computeUsage(previous.snapshot?.status, status),
         points: appendTrendPoints(points, newPoints),
       },

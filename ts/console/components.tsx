@@ -27,6 +27,16 @@ export function TextWithCode({ text }: { text: string }) {
   return <>{text.split('`').map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))}</>;
 }
 
+/** Shows local time. The tooltip has the exact time in UTC, in the form that `eraft restore --at` accepts. */
+export function Timestamp({ ms }: { ms: number }) {
+  const date = new Date(ms);
+  return (
+    <time dateTime={date.toISOString()} title={date.toISOString()}>
+      {date.toLocaleString(undefined, { dateStyle: 'medium', timeStyle: 'medium' })}
+    </time>
+  );
+}
+
 interface DialogProps {
   readonly title: string;
   readonly onSubmit: (form: FormData) => void;

@@ -10,9 +10,11 @@ import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type ClusterAction, ConfirmationDialog } from './actions.js';
 import { tokenStore } from './api.js';
+import { Backup } from './backup.js';
 import { Charts } from './charts.js';
 import { type ClusterState, useClusterState } from './cluster-state.js';
 import { Icon } from './components.js';
+import { EventsView, RecentEvents } from './events.js';
 import { Checks, ConnectionLost, HEALTH_LABELS, Health } from './health.js';
 import { KeysView } from './keys.js';
 import { NodeTable } from './nodes.js';
@@ -20,7 +22,7 @@ import { useRoute } from './route.js';
 import { ShardsView } from './shards.js';
 import { SignIn } from './sign-in.js';
 
-const VIEWS = { '#overview': 'Overview', '#shards': 'Shards', '#keys': 'Keys' };
+const VIEWS = { '#overview': 'Overview', '#shards': 'Shards', '#keys': 'Keys', '#events': 'Events' };
 
 /** Remounts the whole console when the token changes, so that no data of the previous user remains. */
 function App() {
@@ -107,6 +109,7 @@ function CurrentView({
   const [action, setAction] = useState<ClusterAction>();
   if (!user) return null;
   if (snapshot === undefined || view === '#keys') return <KeysView rights={user} />;
+  if (view === '#events') return <EventsView />;
   const { status, diagnosis, points, usage } = snapshot;
   // Cluster changes need a leader, so actions are offered only if there is one.
   const startAction = user.admin && !error && status.leader !== null ? setAction : undefined;
@@ -119,6 +122,8 @@ function CurrentView({
           {!error && <Health status={status} diagnosis={diagnosis} />}
           <Charts points={points} theme={theme} />
           <NodeTable status={status} usage={usage} startAction={startAction} />
+          <Backup backup={status.backup} />
+          <RecentEvents />
           {!error && <Checks diagnosis={diagnosis} />}
         </>
       )}

@@ -1,5 +1,5 @@
-// The web console's health summary and list of checks. The findings are the same as those of `eraft doctor`. The leader
-// that is shown is that of the meta group, the Raft group that stores the cluster's metadata.
+// The web console's health summary and list of checks. The findings are those of `eraft doctor`, and recent crashes.
+// The leader that is shown is that of the meta group, the Raft group that stores the cluster's metadata.
 import { formatCount } from '../base/format.js';
 import type { Diagnosis } from '../doctor/diagnose.js';
 import { assessGroups, isParticipating } from '../doctor/group-health.js';
