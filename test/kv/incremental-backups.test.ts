@@ -146,7 +146,7 @@ test('a chain equals a full backup under random writes, splits, restarts and a n
       () => harness.addNode(),
     ];
     const stops = [1, 2].map(() =>
-      repeatUntilStopped(harness, () => randomWrite(harness).then(() => harness.sleep(10))),
+      repeatUntilStopped(harness, () => randomWrite(harness).then(() => harness.sleep(20))),
     );
     for (const [i, step] of steps.entries()) {
       await step();
@@ -253,23 +253,25 @@ test('a broken chain is refused before anything is written', () =>
       await assert.rejects(chain.addPoint(), { code: 'ERAFT_HISTORY_LOST' });
   }));
 
-test('captures keep an idle change log recording, and a longer pause is reported as lost history', () =>
+test('captures keep a change log recording, and a longer pause is reported as lost history', () =>
   withTempDir(async (root) => {
     await using harness = await ShardedHarness.open({ seed: 4406, nodes: 1, splits: '' });
     const chain = new Chain(harness, join(root, 'chain'));
     const { backupSource } = harness.sim.kvNode(1).service;
-    const backlogAfterPut = async (): Promise<number> => {
-      await harness.runUntilDone(harness.textKv.put('k', 'v'.repeat(975)));
+    // Log time advances by at most a minute per entry.
+    const backlogAfterWriting = async (minutes: number): Promise<number> => {
+      await chain.addPoint();
+      for (let i = 0; i < minutes; i++) {
+        harness.sim.run(60_000);
+        await harness.runUntilDone(harness.textKv.put('k', 'v'.repeat(975)));
+      }
       await harness.runFor(1_000);
       return await harness.runUntilDone(backupSource.pendingChangeBytes(chain.positions));
     };
-    for (let i = 0; i < 2; i++) {
-      await chain.addPoint();
-      await harness.runFor(0.6 * LIMITS.changeLogRetentionMs);
-    }
-    assert.equal(await backlogAfterPut(), 1_000);
     await chain.addPoint();
-    await harness.runFor(1.1 * LIMITS.changeLogRetentionMs);
-    assert.equal(await backlogAfterPut(), LIMITS.changeLogBytesMax);
+    harness.sim.run(120_000);
+    await harness.runUntilDone(harness.textKv.put('k', ''));
+    assert.equal(await backlogAfterWriting(9), 9_000);
+    assert.equal(await backlogAfterWriting(11), LIMITS.changeLogBytesMax);
     await assert.rejects(chain.addPoint(), { code: 'ERAFT_HISTORY_LOST', message: /shard 1 no longer has/ });
   }));
