@@ -119,7 +119,7 @@ for (const backend of HTTP_BACKENDS) {
       assert.deepEqual(
         auditLines.map(({ protocol, action }) => `${protocol} ${action}`),
         [
-          ...['http nodes.lead', 'http backup', 'http users.issue'],
+          ...['http nodes.lead', 'http backup.disable', 'http backup', 'http users.issue'],
           ...['websocket nodes.lead', 'websocket backup', 'websocket users.update'],
         ],
       );

@@ -8,7 +8,6 @@
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Catalog, type Chain } from '../../ts/backup/catalog.js';
-import { type BackupHistory, pointKey } from './continuous-backup-workload.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { BUILD } from '../../ts/base/version.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
@@ -23,6 +22,7 @@ import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { restoreDataDir } from '../../ts/storage/offline-tools.js';
 import { withTempDir } from '../support/directories.js';
 import { COUNTER_KEY, type TakenBackup } from './backup-workload.js';
+import { type BackupHistory, pointKey } from './continuous-backup-workload.js';
 import { pathOf } from './http-requests.js';
 import { Violation } from './invariant-checker.js';
 

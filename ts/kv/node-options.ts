@@ -306,7 +306,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeS
     random,
     network,
     build,
-openBackupTarget: options.environment?.openBackupTarget ?? openBackupTarget,
+    openBackupTarget: options.environment?.openBackupTarget ?? openBackupTarget,
     users: resolveUserOptions(options),
     // An application's own state machine has no interface for reading events.
     recordsEvents: options.recordsEvents ?? options.kind !== 'stateMachine',

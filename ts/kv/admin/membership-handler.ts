@@ -42,7 +42,7 @@ interface MembershipHandlerDeps {
   readonly tls: TlsContext | undefined;
   readonly clock: Clock;
   readonly dispatcher: LeaderDispatcher;
-readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
+  readonly continuousBackup: Pick<ContinuousBackup, 'claim' | 'status'>;
 }
 
 /**
@@ -82,21 +82,26 @@ export class MembershipHandler {
       // Respond at the end of this event-loop turn, so that an in-process client that polls in a loop cannot starve the
       // event loop.
       clock.endOfTurn(() => this.#reply(pending, cluster.membership.conf));
-    } else if (request.type === 'backup' && request.setting !== undefined) this.#enableBackup(request, request.setting.target, pending);
-else this.#change(request, pending);
+    } else if (request.type === 'backup' && request.setting !== undefined)
+      this.#enableBackup(request, request.setting.target, pending);
+    else this.#change(request, pending);
   }
 
-/** Proposes the setting only after this node has written to the target. */
-#enableBackup(request: MembershipChange, target: string, pending: PendingRequest): void {
-const { cluster, continuousBackup } = this.#deps;
-if (cluster.membership.clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
-pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
-continuousBackup.claim(target).then(() => {
-if (pending.releaseIfAbandoned()) return;
-if (cluster.metaReplica.role === 'leader') this.#change(request, pending);
-else pending.rejectNotLeader();
-}).catch((error: EraftError) => pending.reject(error));
-}
+  /** Proposes the setting only after this node has written to the target. */
+  #enableBackup(request: MembershipChange, target: string, pending: PendingRequest): void {
+    const { cluster, continuousBackup } = this.#deps;
+    if (cluster.membership.clusterId === '')
+      throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet. Retry');
+    pending.timeoutReason = `the backup target has not responded to node ${cluster.nodeId}. Check its address`;
+    continuousBackup
+      .claim(target)
+      .then(() => {
+        if (pending.releaseIfAbandoned()) return;
+        if (cluster.metaReplica.role === 'leader') this.#change(request, pending);
+        else pending.rejectNotLeader();
+      })
+      .catch((error: EraftError) => pending.reject(error));
+  }
 
   #change(request: MembershipChange, pending: PendingRequest): void {
     const { cluster } = this.#deps;
@@ -249,8 +254,8 @@ else pending.rejectNotLeader();
       level,
       splitLimits,
       readLeaseMs,
-backup: conf.backup,
-backupStatus: this.#deps.continuousBackup.status,
+      backup: conf.backup,
+      backupStatus: this.#deps.continuousBackup.status,
       nodes,
     };
     pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));
