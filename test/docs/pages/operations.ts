@@ -46,6 +46,23 @@ async function testBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<v
   await restore(1, 2, 4);
 }
 
+async function testUndoDeletion(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await sandbox.addMachine();
+  await machine.start('eraft serve');
+  await machine.retryUntil(READY_CHECK);
+  await machine.run('eraft put order/1 paid && mkdir backups && eraft backup enable $PWD/backups');
+  await machine.retryUntil('eraft restore backups --all --merge --dry-run');
+  const time = new Date().toISOString();
+  const adapted = (fragment: string): string =>
+    takeSnippet(fragment).replace('/mnt', '$PWD').replace('2026-03-14T09:30:00Z', time);
+  await machine.run('eraft delete --prefix order/ --yes && eraft put order/2 new');
+  await machine.retryUntil(takeSnippet('eraft events'), /order\//);
+  await machine.run(adapted('backup list'));
+  await machine.run(adapted('--dry-run'), /1 created.*1 kept/);
+  await machine.run(adapted('--merge'), /1 created.*1 kept/);
+  await machine.run(takeSnippet('eraft count'), /^2$/m);
+}
+
 async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { workstation } = await OperatedCluster.deploy(sandbox);
   // The last occurrence of an option wins, so these shorten the page's commands.
@@ -108,6 +125,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
   'docs/how-to/operate/load-test.md': testLoadTest,
   'docs/how-to/operate/continuous-backup.md': testContinuousBackup,
   'docs/how-to/operate/backup.md': testBackup,
+  'docs/how-to/operate/undo-deletion.md': testUndoDeletion,
   'docs/how-to/operate/replace-node.md': testReplaceNode,
 
   async 'docs/how-to/operate/add-remove-nodes.md'(sandbox, takeSnippet) {
