@@ -92,6 +92,7 @@ test('backup: the file contains all acknowledged writes, and is overwritten only
 
 test('inspect: describes a backup as text and as JSON, and recognizes a data directory', async () => {
   const humanReadable = await eraft(['inspect', backupFile]);
+  assert.match(humanReadable.stdout, /^created +\d{4}-\S+Z$/m);
   assertMentions(humanReadable.stdout, 501, backupRevision);
   const json = JSON.parse((await eraft(['inspect', '--json', backupFile])).stdout) as Record<string, unknown>;
   assert.deepEqual([json.kind, json.keys, json.revision], ['snapshot', 501, backupRevision]);
