@@ -185,3 +185,20 @@ test('temporary files are private, and a signal removes them', async () => {
   await session.closed;
   assert.deepEqual([modes, session.process.signalCode, readdirSync(env.TMPDIR)], [[0o700], 'SIGTERM', []]);
 });
+
+test('the settings of a chain are those of its restore point, not of its full backup', async () => {
+  await using source = await Store.open({ dir: join(dir, 'source'), timeoutMs: 60_000 });
+  const target = join(dir, 'chain');
+  const waitForPointAfter = (timeMs: number) =>
+    eventually(async () => {
+      const { newestPoint } = await Catalog.open(openBackupTarget(target));
+      assert.ok(newestPoint !== undefined && newestPoint.startedAtMs > timeMs);
+    });
+  await source.cluster.setBackup({ target });
+  await waitForPointAfter(0);
+  await source.cluster.setReadLease(500);
+  await waitForPointAfter(Date.now());
+  const { code, stderr } = await restore(`${target} --dir ${dir}/from-chain`);
+  assert.equal(code, EXIT.ok, stderr);
+  assert.match(stderr, /--read-lease-ms 500/);
+});

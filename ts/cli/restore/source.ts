@@ -14,10 +14,10 @@ import type { TemporaryDirectory } from '../temporary-directory.js';
 import { parseTime } from './time.js';
 
 export interface Backup {
-  /** The paths of the full backup, which is verified, and of the incremental backups after it. */
+  /** The paths of the full backup and of the incremental backups after it. */
   readonly full: string;
   readonly increments: readonly string[];
-  /** The contents of the full backup. */
+  /** The contents of the last file, whose headers have the feature level and the settings of the restore point. */
   readonly snapshots: readonly InspectedSnapshot[];
   readonly isFromLocation: boolean;
   /** The Unix times between which the state was captured. A file records only `timeMs`, and a Raft snapshot neither. */
@@ -41,7 +41,7 @@ export function pointToJson({ timeMs, startedAtMs }: Backup) {
 }
 
 /** @param name - Replaces the path of a temporary file in errors. */
-async function verifyFullBackup(path: string, name = path): Promise<readonly InspectedSnapshot[]> {
+async function inspectFile(path: string, name = path): Promise<readonly InspectedSnapshot[]> {
   const { inspectBackup } = await import('../../storage/offline-tools.js');
   try {
     return (await inspectBackup(path)).snapshots;
@@ -53,7 +53,7 @@ async function verifyFullBackup(path: string, name = path): Promise<readonly Ins
 }
 
 async function readFile(path: string, name = path): Promise<Backup> {
-  const snapshots = await verifyFullBackup(path, name);
+  const snapshots = await inspectFile(path, name);
   return { full: path, increments: [], snapshots, isFromLocation: false, timeMs: snapshots[0]?.createdAtMs };
 }
 
@@ -108,7 +108,8 @@ async function download(
   const { openBackupTarget } = await import('../../backup/location.js');
   const catalog = await Catalog.open(openBackupTarget(location));
   const chain = chooseChain(catalog, atMs);
-  const { startedAtMs, timeMs } = (chain.increments.at(-1) ?? chain.full).point;
+  const last = chain.increments.at(-1) ?? chain.full;
+  const { startedAtMs, timeMs } = last.point;
   const shortfall = describeShortfall(catalog, atMs ?? timeMs, timeMs);
   if (shortfall !== undefined) await write(io.stderr, `eraft: warning: ${shortfall}\n`);
   const bytes = chain.increments.reduce((sum, increment) => sum + increment.bytes, chain.full.bytes);
@@ -117,7 +118,7 @@ async function download(
     () => `downloading ${formatBytes(bytes)}`,
     catalog.download(chain, temporary.path()),
   );
-  const snapshots = await verifyFullBackup(files.full, chain.full.name);
+  const snapshots = await inspectFile(files.increments.at(-1) ?? files.full, last.name);
   return { ...files, snapshots, isFromLocation: true, startedAtMs, timeMs };
 }
 
