@@ -45,6 +45,17 @@ for name in prometheus promtool; do
   cp "usr/bin/$name" "$programs"
 done
 
+# The packages of etcd and Redis would start services too.
+if ! has etcd; then
+  echo "Unpacking etcd into $programs"
+  apt_get update
+  apt-get -qq download etcd-server
+  dpkg-deb --extract etcd-server_*.deb .
+  cp usr/bin/etcd "$programs"
+fi
+# redis-check-rdb, of the package redis-tools, is the server when it is invoked by that name.
+has redis-server || ln -sf "$(command -v redis-check-rdb)" "$programs/redis-server"
+
 # The tests run Schemathesis and the Python examples with `eraft-python`, which has their packages.
 venv="$(dirname "$programs")/python"
 if ! cmp -s "$requirements" "$venv/requirements.txt" || ! eraft-python -c '' 2>/dev/null; then

@@ -13,6 +13,8 @@ import { addCompletionCommand } from './commands/completion.js';
 import { addDeleteCommand } from './commands/delete.js';
 import { addDoctorCommand } from './commands/doctor.js';
 import { addEventsCommand } from './commands/events.js';
+import { addExportCommand } from './commands/export.js';
+import { addImportCommand } from './commands/import.js';
 import { addInspectCommand } from './commands/inspect.js';
 import { addLockCommand } from './commands/lock.js';
 import { addNodeCommand } from './commands/node.js';
@@ -72,6 +74,8 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
   addUserCommand(program, io, run);
   addBackupCommands(program, io, run);
   addRestoreCommand(program, io, run);
+  addExportCommand(program, io, run);
+  addImportCommand(program, io, run);
   addRecoverCommand(program, io, run);
   addInspectCommand(program, io, run);
   addBenchCommand(program, io, run);

@@ -263,6 +263,28 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine1.run(takeSnippet('eraft get'), /^odd/);
   },
 
+  async 'docs/how-to/operate/import-export.md'(sandbox, takeSnippet) {
+    const machine = await sandbox.addMachine();
+    await machine.start('eraft serve');
+    await machine.retryUntil(READY_CHECK);
+    await machine.run('eraft put shop/greeting hello');
+    await machine.run(takeSnippet('export shop'), /1 key from 1 snapshot/);
+    await machine.run(takeSnippet('gzip'));
+    await machine.run('head -2 shop.jsonl > shop.jsonl.part && rm shop.jsonl');
+    await machine.run(takeSnippet('shop/ --resume'), /1 key from 2 snapshots/);
+    for (const fragment of ['import shop', 'gunzip', '--resume 2', 'jq'])
+      await machine.run(takeSnippet(fragment), /imported 1 key/);
+
+    await machine.start('redis-server', /Ready to accept/);
+    await machine.run('redis-cli set a b');
+    await machine.run(takeSnippet('import redis'), /imported 1 key/);
+    await machine.run('redis-cli sadd set member');
+    await machine.run(takeSnippet('--skip-unsupported'), /skipped 1 key/);
+    await machine.start('etcd', /ready to serve/);
+    await machine.retryUntil(`curl -d '{"key":"${btoa('/config/a')}"}' 127.0.0.1:2379/v3/kv/put`, /revision/);
+    await machine.run(takeSnippet('import etcd'), /imported 1 key/);
+  },
+
   async 'docs/reference/doctor.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.start('eraft serve');

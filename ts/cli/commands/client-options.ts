@@ -215,9 +215,20 @@ export function rejectUnsetBound(flag: string, value: string, verb: string): voi
     throw invalidValue(flag, value, 'it looks like an option', 'add the value, or write this one with --hex-key');
 }
 
+export function addPrefixFlag(command: Command): Command {
+  return command.option('--prefix <prefix>', 'only keys that start with this', rejectRepetition);
+}
+
+/** Returns the bytes of an optional --prefix. It refuses the values that an unset shell variable produces. */
+export function prefixFromOptions({ prefix, hexKey }: RangeFlags): Buffer {
+  if (prefix === undefined) return Buffer.alloc(0);
+  if (prefix === '') throw invalidValue('--prefix', prefix, 'it is empty', 'omit the option to select every key');
+  rejectUnsetBound('--prefix', prefix, 'select');
+  return Buffer.from(keyFromArgument(prefix, hexKey));
+}
+
 export function addRangeFlags(command: Command): Command {
-  return command
-    .option('--prefix <prefix>', 'only keys that start with this', rejectRepetition)
+  return addPrefixFlag(command)
     .option('--from <key>', 'only keys greater than or equal to this key', rejectRepetition)
     .option('--to <key>', 'only keys less than this key', rejectRepetition);
 }

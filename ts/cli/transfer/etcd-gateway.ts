@@ -1,0 +1,85 @@
+// A client of etcd's JSON gateway. It uses node:http, because `fetch` cannot be given certificates.
+import * as http from 'node:http';
+import * as https from 'node:https';
+import { MiB } from '../../base/limits.js';
+import type { SourceServer } from './source-server.js';
+
+const RESPONSE_BYTES_MAX = 32 * MiB;
+/** The gRPC status codes that the import handles. */
+export const STATUS = { resourceExhausted: 8, outOfRange: 11, unauthenticated: 16 } as const;
+
+export class GatewayError extends Error {
+  readonly status: number | undefined;
+
+  constructor(message: string, status?: number) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export class EtcdGateway {
+  readonly #server: SourceServer;
+  readonly #protocol: typeof http | typeof https;
+  readonly #agent: http.Agent;
+  #token: string | undefined;
+
+  constructor(server: SourceServer) {
+    this.#server = server;
+    this.#protocol = server.tls === undefined ? http : https;
+    this.#agent = new this.#protocol.Agent({ keepAlive: true, ...server.tls });
+  }
+
+  /** @throws GatewayError, with the status `resourceExhausted` if the response is too large. */
+  async call<T>(path: string, body: object): Promise<T> {
+    this.#token ??= await this.#authenticate();
+    try {
+      return await this.#post<T>(path, body, this.#token);
+    } catch (error) {
+      if (!(error instanceof GatewayError) || error.status !== STATUS.unauthenticated) throw error;
+      this.#token = await this.#authenticate(); // Tokens expire.
+      return await this.#post<T>(path, body, this.#token);
+    }
+  }
+
+  close(): void {
+    this.#agent.destroy();
+  }
+
+  async #authenticate(): Promise<string | undefined> {
+    const { user: name = 'root', password } = this.#server;
+    if (password === undefined) return undefined;
+    return (await this.#post<{ token: string }>('auth/authenticate', { name, password })).token;
+  }
+
+  async #post<T>(path: string, body: object, token?: string): Promise<T> {
+    const { host, port, timeoutMs: timeout } = this.#server;
+    const headers = token === undefined ? {} : { authorization: token };
+    const options = { host, port, path: `/v3/${path}`, method: 'POST', headers, agent: this.#agent, timeout };
+    const response = await new Promise<http.IncomingMessage>((resolve, reject) => {
+      const request = this.#protocol.request(options, resolve).on('error', reject);
+      request.on('timeout', () => request.destroy(new Error(`no response within ${timeout} ms`)));
+      request.end(JSON.stringify(body));
+    });
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    for await (const chunk of response) {
+      bytes += chunk.length;
+      if (bytes > RESPONSE_BYTES_MAX)
+        throw new GatewayError(`a response exceeds ${RESPONSE_BYTES_MAX / MiB} MiB`, STATUS.resourceExhausted);
+      chunks.push(chunk);
+    }
+    return parseResponse(response.statusCode, Buffer.concat(chunks).toString()) as T;
+  }
+}
+
+function parseResponse(httpStatus: number | undefined, text: string): unknown {
+  let json: { header?: object; message?: string; code?: number } | undefined;
+  try {
+    json = JSON.parse(text);
+  } catch {
+    // The error below quotes the text.
+  }
+  if (httpStatus === 200 && json?.header !== undefined) return json;
+  const unexpected = `the JSON gateway returned HTTP ${httpStatus}: ${JSON.stringify(text.slice(0, 200))}`;
+  throw new GatewayError(json?.message ?? unexpected, json?.code);
+}

@@ -1,0 +1,107 @@
+// Converts a snapshot of a prefix to JSON Lines, and continues an export that was interrupted.
+import { createReadStream } from 'node:fs';
+import { stat } from 'node:fs/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { type Bytes, toJsonBytes } from '../../base/bytes.js';
+import type { KeyValue, Snapshot } from '../../client/key-value.js';
+import { UsageError } from '../exit.js';
+import { FORMAT, formatEntry, formatMetadata, type Line, parseLine, readLines } from './json-lines.js';
+
+const KEEP_ALIVE_INTERVAL_MS = 500;
+
+export class Exporter {
+  keys = 0;
+  /** The number of snapshots from which the entries were read. */
+  snapshots = 0;
+  readonly #kv: Pick<KeyValue, 'snapshot'>;
+  readonly #cluster: string;
+  readonly #prefix: Uint8Array;
+  #remaining: { readonly gt?: Bytes } = {};
+
+  constructor(kv: Pick<KeyValue, 'snapshot'>, cluster: string, prefix: Uint8Array) {
+    this.#kv = kv;
+    this.#cluster = cluster;
+    this.#prefix = prefix;
+  }
+
+  /** Yields the text of the export, one page at a time. */
+  async *read(): AsyncGenerator<string> {
+    const snapshot = await this.#kv.snapshot({ prefix: this.#prefix, ...this.#remaining });
+    const keepAlive = this.#keepAlive(snapshot);
+    try {
+      const now = new Date().toISOString();
+      this.snapshots++;
+      yield this.snapshots === 1
+        ? formatMetadata({ format: FORMAT, exportedAt: now, cluster: this.#cluster, prefix: toJsonBytes(this.#prefix) })
+        : formatMetadata({ resumedAt: now });
+      for await (const page of snapshot.scan({ skipLocks: true }).pages()) {
+        yield page.map(formatEntry).join('');
+        this.keys += page.length;
+      }
+      yield formatMetadata({ end: true, keys: this.keys, snapshots: this.snapshots });
+    } finally {
+      clearInterval(keepAlive);
+      snapshot.close();
+    }
+  }
+
+  /** Reads the snapshot regularly, because it would otherwise expire while the output is blocked. */
+  #keepAlive(snapshot: Snapshot<unknown>): NodeJS.Timeout {
+    // A failure is ignored. If the snapshot is lost, the next page reports it.
+    const read = () =>
+      snapshot
+        .scan({ limit: 1, keysOnly: true })
+        .page()
+        .catch(() => undefined);
+    return setInterval(read, KEEP_ALIVE_INTERVAL_MS);
+  }
+
+  /**
+   * Makes `read` continue after the last intact entry of an unfinished export. It checks every line, because a power
+   * failure can damage any part of a file that was not synced.
+   *
+   * @returns The number of leading bytes of the file to keep.
+   * @throws UsageError if the file is not an export of this cluster and prefix.
+   */
+  async resumeFrom(path: string): Promise<number> {
+    const { size } = await stat(path);
+    let [offset, keptBytes, snapshots] = [0, 0, 0];
+    try {
+      for await (const lines of readLines(createReadStream(path))) {
+        for (const text of lines) {
+          const line = parseLine(text);
+          if (offset === 0) this.#assertSameExport(line, path);
+          offset += Buffer.byteLength(text) + 1;
+          if (offset > size || 'end' in line) return keptBytes;
+          if ('key' in line) {
+            this.keys++;
+            this.snapshots = snapshots;
+            this.#remaining = { gt: line.key };
+            keptBytes = offset;
+          } else {
+            snapshots++;
+          }
+        }
+      }
+    } catch (error) {
+      if (!(error instanceof SyntaxError)) throw error;
+      if (offset === 0) throw cannotResume(path, 'it is not an export');
+    }
+    return keptBytes;
+  }
+
+  #assertSameExport(line: Line, path: string): void {
+    if (!('format' in line)) throw cannotResume(path, 'it is not an export');
+    if (line.cluster !== this.#cluster) throw cannotResume(path, 'it is an export of another cluster');
+    if (!isDeepStrictEqual(line.prefix, toJsonBytes(this.#prefix)))
+      throw cannotResume(path, `it is an export of the prefix ${JSON.stringify(line.prefix)}`);
+  }
+}
+
+function cannotResume(path: string, reason: string): UsageError {
+  return new UsageError(
+    `cannot resume ${path}`,
+    reason,
+    'use the original options, or --force instead of --resume to start over',
+  );
+}

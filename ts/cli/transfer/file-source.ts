@@ -1,0 +1,102 @@
+// Reads JSON Lines from a file or a pipe. A position is the number of the next line, so it stays valid when the user
+// corrects a bad line.
+import type { Readable } from 'node:stream';
+import { EraftError } from '../../base/errors.js';
+import type { PutEntry } from '../../client/key-value.js';
+import { integerArgument } from '../commands/client-options.js';
+import { invalidValue } from '../exit.js';
+import { parseLine, readLines } from './json-lines.js';
+import type { Batch, ImportSource, Selection } from './source.js';
+
+export class FileSource implements ImportSource {
+  readonly #open: () => Readable;
+  readonly #prefix: Buffer;
+  readonly #firstLine: number;
+  readonly #warn: (message: string) => void;
+  #input: Readable | undefined;
+  #nextLine = 1;
+  /** The number of entries since the header of an export. Undefined before a header and after a trailer. */
+  #exportedKeys: number | undefined;
+
+  constructor(open: () => Readable, { prefix, resume = '1' }: Selection, warn: (message: string) => void) {
+    this.#open = open;
+    this.#prefix = prefix;
+    this.#firstLine = integerArgument('--resume', resume, 1);
+    this.#warn = warn;
+  }
+
+  async *read(): AsyncGenerator<Batch> {
+    this.#input = this.#open();
+    let entries: PutEntry[] = [];
+    try {
+      for await (const lines of readLines(this.#input)) {
+        for (const text of lines) {
+          const entry = this.#parse(text);
+          if (entry !== undefined && this.#isSelected(entry)) entries.push(entry);
+          this.#nextLine++;
+        }
+        yield this.#batchOf(entries);
+        entries = [];
+      }
+    } catch (error) {
+      if (!(error instanceof SyntaxError)) throw error;
+      yield this.#batchOf(entries);
+      throw invalidInput(
+        `line ${this.#nextLine} is invalid: ${error.message}`,
+        'correct the line. If it is the last one, check whether the input was truncated',
+      );
+    }
+    this.#assertComplete();
+  }
+
+  close(): void {
+    this.#input?.destroy();
+  }
+
+  #batchOf(entries: PutEntry[]): Batch {
+    return { entries, position: String(Math.max(this.#nextLine, this.#firstLine)) };
+  }
+
+  #isSelected({ key }: PutEntry): boolean {
+    if (this.#nextLine < this.#firstLine) return false;
+    return this.#prefix.length === 0 || this.#prefix.equals(Buffer.from(key).subarray(0, this.#prefix.length));
+  }
+
+  /** Lines before the resume position are parsed too, so that a resumed import still detects truncation. */
+  #parse(text: string): PutEntry | undefined {
+    const json = text.trim(); // also removes a byte order mark
+    if (json === '') return undefined;
+    const line = parseLine(json);
+    if ('key' in line) {
+      if (this.#exportedKeys !== undefined) this.#exportedKeys++;
+      return line;
+    }
+    if ('format' in line) {
+      if (this.#exportedKeys !== undefined)
+        throw new SyntaxError('it starts an export, but the previous one has no end');
+      this.#exportedKeys = 0;
+    } else if ('end' in line) {
+      if (this.#exportedKeys === undefined) throw new SyntaxError('it ends an export whose first line is missing');
+      if (line.keys !== this.#exportedKeys)
+        throw new SyntaxError(`it counts ${Number(line.keys)} keys, but the export contains ${this.#exportedKeys}`);
+      this.#exportedKeys = undefined;
+    } else {
+      this.#warn(`the export was resumed at line ${this.#nextLine}, so it does not show a single point in time`);
+    }
+    return undefined;
+  }
+
+  #assertComplete(): void {
+    const lineCount = this.#nextLine - 1;
+    // In a pipeline, an export that fails to start writes nothing.
+    if (lineCount === 0) throw invalidInput('the input is empty', 'check the program that wrote it');
+    if (this.#exportedKeys !== undefined)
+      throw invalidInput(`the export is truncated after line ${lineCount}`, 'get a complete copy of the export');
+    if (this.#firstLine > this.#nextLine)
+      throw invalidValue('--resume', this.#firstLine, `the input ends at line ${lineCount}`);
+  }
+}
+
+function invalidInput(message: string, advice: string): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', `${message}\n  do:   ${advice}`);
+}

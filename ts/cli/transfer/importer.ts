@@ -1,0 +1,81 @@
+// Writes the batches of a source to the cluster. Each batch is one `putAll` of a synchronous iterable, which needs no
+// promise per entry. Several batches are in flight, so the cluster works while the next ones are read.
+import { EraftError } from '../../base/errors.js';
+import { onAbort } from '../../client/abort.js';
+import type { KeyValue, PutEntry } from '../../client/key-value.js';
+import { PUT_ALL_WINDOW } from '../../client/put-all.js';
+import type { Batch } from './source.js';
+
+export class Importer {
+  /** The number of leading entries that are certainly stored. */
+  keys = 0;
+  /** A position before which all entries are stored. */
+  position: string | undefined;
+  readonly #kv: Pick<KeyValue, 'putAll'>;
+  readonly #stop = new AbortController();
+  /** Resolves when all batches so far have settled, with true if all of them are stored. */
+  #allStored = Promise.resolve(true);
+  #pendingEntries = 0;
+  #pendingBytes = 0;
+  #onSettled: (() => void) | undefined;
+
+  constructor(kv: Pick<KeyValue, 'putAll'>) {
+    this.#kv = kv;
+  }
+
+  /** Stores all batches. After a failure it still waits for the writes in flight, so that `position` is final. */
+  async run(batches: AsyncIterable<Batch>): Promise<void> {
+    // Reading is not awaited, because an idle source must not delay the report of a failure.
+    await new Promise<void>((resolve) => {
+      onAbort(this.#stop.signal, resolve);
+      this.#read(batches).then(resolve, (error) => this.#stop.abort(error));
+    });
+    await this.#allStored;
+    this.#stop.signal.throwIfAborted();
+  }
+
+  interrupt(): void {
+    this.#stop.abort(new EraftError('ERAFT_ABORTED', 'the import was interrupted\n  do:   resume or repeat it'));
+  }
+
+  async #read(batches: AsyncIterable<Batch>): Promise<void> {
+    for await (const batch of batches) {
+      if (this.#stop.signal.aborted) return;
+      // A batch starts only after the previous one is submitted, so the later of two entries with the same key wins.
+      await new Promise<void>((onSubmitted) => this.#write(batch, onSubmitted));
+      while (this.#pendingEntries >= PUT_ALL_WINDOW.entries || this.#pendingBytes >= PUT_ALL_WINDOW.bytes)
+        await new Promise<void>((resolve) => {
+          this.#onSettled = resolve;
+        });
+    }
+  }
+
+  #write({ entries, position }: Batch, onSubmitted: () => void): void {
+    const count = entries.length;
+    const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
+    this.#pendingEntries += count;
+    this.#pendingBytes += bytes;
+    const stored = this.#kv.putAll(notifyAtEnd(entries, onSubmitted)).then(
+      () => true,
+      (error: unknown) => {
+        // The message of a partial load names an index in this batch, which means nothing to the user.
+        this.#stop.abort(EraftError.is(error) && error.outcome === 'unknown' ? (error.cause ?? error) : error);
+        return false;
+      },
+    );
+    this.#allStored = Promise.all([this.#allStored, stored]).then((results) => {
+      this.#pendingEntries -= count;
+      this.#pendingBytes -= bytes;
+      this.#onSettled?.();
+      if (results.includes(false)) return false;
+      this.keys += count;
+      this.position = position ?? this.position;
+      return true;
+    });
+  }
+}
+
+function* notifyAtEnd(entries: readonly PutEntry[], onEnd: () => void): Generator<PutEntry> {
+  yield* entries;
+  onEnd();
+}

@@ -1,0 +1,145 @@
+// Reads the strings of one Redis database with SCAN. A position is a SCAN cursor, which is valid only for one run of the
+// server, because each run seeds its hash tables differently.
+import { isIP } from 'node:net';
+import { Redis } from 'ioredis';
+import { MiB } from '../../base/limits.js';
+import type { PutEntry } from '../../client/key-value.js';
+import { UsageError } from '../exit.js';
+import { findSizeProblem } from './json-lines.js';
+import type { Batch, ImportSource, OnUnsupported, Selection } from './source.js';
+import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
+
+const SCAN_COUNT = 1_000;
+const BATCH_BYTES_MAX = 4 * MiB;
+
+export class RedisSource implements ImportSource {
+  readonly #server: SourceServer;
+  readonly #selection: Selection;
+  readonly #onUnsupported: OnUnsupported;
+  readonly #redis: Redis;
+  /** Explains a failure better than the error of a command, which only says that the connection is closed. */
+  #socketError: Error | undefined;
+
+  constructor(server: SourceServer, selection: Selection, onUnsupported: OnUnsupported) {
+    this.#server = server;
+    this.#selection = selection;
+    this.#onUnsupported = onUnsupported;
+    const { host, port, tls, timeoutMs } = server;
+    this.#redis = new Redis({
+      host,
+      port,
+      ...(tls && { tls: isIP(host) === 0 ? { ...tls, servername: host } : tls }),
+      connectTimeout: timeoutMs,
+      socketTimeout: timeoutMs,
+      disconnectTimeout: 0,
+      lazyConnect: true,
+      enableReadyCheck: false,
+      disableClientInfo: true,
+      retryStrategy: () => null, // A new connection could reach a restarted server, for which the cursor is wrong.
+    }).on('error', (error) => {
+      this.#socketError ??= error;
+    });
+  }
+
+  async *read(): AsyncGenerator<Batch> {
+    try {
+      await this.#connect();
+      yield* this.#scan(await this.#identify());
+    } catch (error) {
+      throw sourceError(this.#server, this.#socketError ?? error);
+    }
+  }
+
+  close(): void {
+    this.#redis.disconnect();
+  }
+
+  /** Sends AUTH and SELECT explicitly, because the client ignores some of their failures while it connects. */
+  async #connect(): Promise<void> {
+    const { user, password, database } = this.#server;
+    await this.#redis.connect();
+    if (password !== undefined) await this.#redis.call('AUTH', user === undefined ? [password] : [user, password]);
+    if (database !== 0) await this.#redis.select(database);
+  }
+
+  /** Returns the fingerprint of this scan, or undefined if the server does not report a run id. */
+  async #identify(): Promise<string | undefined> {
+    const info = await this.#redis.info('server');
+    if (/^\w+_mode:cluster/m.test(info))
+      throw new UsageError(
+        'cannot import from Redis Cluster',
+        'this node holds only a part of the keys',
+        'load the RDB file of each primary into a standalone Redis, and import from there',
+      );
+    const runId = /^run_id:(\w+)/m.exec(info)?.[1];
+    return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.prefix);
+  }
+
+  async *#scan(scanId: string | undefined): AsyncGenerator<Batch> {
+    const { prefix, resume } = this.#selection;
+    const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
+    if (resume !== undefined && !new RegExp(`^${scanId}\\.\\d+$`).test(resume))
+      throw cannotResume('Redis has restarted, or the position belongs to another server, database or prefix');
+    let cursor = resume?.split('.')[1] ?? '0';
+    do {
+      yield { entries: [], position: scanId && `${scanId}.${cursor}` };
+      const reply = await this.#redis.callBuffer('SCAN', cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT);
+      const [next, keys] = reply as [Buffer, Buffer[]];
+      for (const group of await this.#groupBySize(keys))
+        yield { entries: await this.#fetch(group), position: undefined };
+      cursor = next.toString();
+    } while (cursor !== '0');
+  }
+
+  /** Divides the supported keys into groups whose values fit into one batch. */
+  async #groupBySize(keys: Buffer[]): Promise<Buffer[][]> {
+    const types = await this.#queryEach<string>('type', keys);
+    const strings = keys.filter((key, i) => {
+      // The type is `none` if the key was deleted after SCAN returned it.
+      if (types[i] !== 'string' && types[i] !== 'none') this.#onUnsupported(key, `the Redis type ${types[i]}`);
+      return types[i] === 'string';
+    });
+    const lengths = await this.#queryEach<number>('strlen', strings);
+    const groups: Buffer[][] = [];
+    let bytesLeft = -1;
+    for (const [i, key] of strings.entries()) {
+      const length = lengths[i] ?? 0;
+      const problem = findSizeProblem(key.length, length);
+      if (problem !== undefined) {
+        this.#onUnsupported(key, problem);
+        continue;
+      }
+      if (length > bytesLeft) {
+        groups.push([]);
+        bytesLeft = BATCH_BYTES_MAX;
+      }
+      groups.at(-1)?.push(key);
+      bytesLeft -= length;
+    }
+    return groups;
+  }
+
+  async #queryEach<T>(command: 'type' | 'strlen', keys: Buffer[]): Promise<T[]> {
+    return unwrapReplies(await this.#redis.pipeline(keys.map((key) => [command, key])).exec()) as T[];
+  }
+
+  /** Reads in a transaction, so that each value is paired with its own TTL. */
+  async #fetch(keys: Buffer[]): Promise<PutEntry[]> {
+    const transaction = this.#redis.multi().mgetBuffer(keys);
+    for (const key of keys) transaction.pttl(key);
+    const [values, ...ttls] = unwrapReplies(await transaction.exec()) as [(Buffer | null)[], ...number[]];
+    return keys.flatMap((key, i) => {
+      const [value, ttlMs = 0] = [values[i], ttls[i]];
+      // PTTL is -1 for a permanent key.
+      if (!value || (ttlMs <= 0 && ttlMs !== -1)) return [];
+      return { key, value, ttlMs: ttlMs === -1 ? undefined : Math.min(ttlMs, Number.MAX_SAFE_INTEGER) };
+    });
+  }
+}
+
+function unwrapReplies(replies: [Error | null, unknown][] | null): unknown[] {
+  return (replies ?? []).map(([error, reply]) => {
+    if (error !== null) throw error;
+    return reply;
+  });
+}

@@ -1,0 +1,124 @@
+// The address and credentials of a Redis or etcd server. No message quotes the URL, because it may contain a password.
+import { createHash } from 'node:crypto';
+import { readFile } from 'node:fs/promises';
+import { EraftError } from '../../base/errors.js';
+import type { PemTexts } from '../../tls/credentials.js';
+import { UsageError } from '../exit.js';
+import type { Io } from '../io.js';
+
+export interface SourceServerFlags {
+  readonly sourcePasswordFile?: string;
+  readonly sourceTlsCa?: string;
+  readonly sourceTlsCert?: string;
+  readonly sourceTlsKey?: string;
+}
+
+export interface SourceServer {
+  readonly kind: 'Redis' | 'etcd';
+  readonly host: string;
+  readonly port: number;
+  readonly database: number;
+  readonly user: string | undefined;
+  readonly password: string | undefined;
+  readonly tls: PemTexts | undefined;
+  readonly timeoutMs: number;
+}
+
+const REDIS = { kind: 'Redis', port: 6379, path: /^(\/\d{0,9})?$/ } as const;
+const ETCD = { kind: 'etcd', port: 2379, path: /^\/?$/ } as const;
+const SCHEMES: Readonly<Record<string, (typeof REDIS | typeof ETCD) & { readonly usesTls: boolean }>> = {
+  'redis:': { ...REDIS, usesTls: false },
+  'rediss:': { ...REDIS, usesTls: true },
+  'etcd:': { ...ETCD, usesTls: false },
+  'etcds:': { ...ETCD, usesTls: true },
+};
+
+/** @throws UsageError */
+export async function resolveSourceServer(
+  text: string,
+  flags: SourceServerFlags,
+  environment: Io['environment'],
+  timeoutMs: number,
+): Promise<SourceServer> {
+  if (!URL.canParse(text)) throw invalidUrl('it cannot be parsed');
+  const url = new URL(text);
+  const scheme = SCHEMES[url.protocol];
+  if (scheme === undefined) throw invalidUrl('its scheme is not supported');
+  if (url.hostname === '') throw invalidUrl('it has no host');
+  if (!scheme.path.test(url.pathname + url.search + url.hash)) throw invalidUrl('unexpected text follows its address');
+  const pems = await readSourcePems(flags);
+  if (!scheme.usesTls && Object.keys(pems).length > 0)
+    throw invalidUrl('certificates are given, but it does not use TLS');
+  const user = decodeCredential(url.username);
+  const password =
+    flags.sourcePasswordFile === undefined
+      ? (decodeCredential(url.password) ?? (environment.ERAFT_SOURCE_PASSWORD || undefined))
+      : (await readFlagFile('--source-password-file', flags.sourcePasswordFile)).replace(/\r?\n$/, '');
+  if (user !== undefined && password === undefined) throw invalidUrl('it names a user, but no password is given');
+  return {
+    kind: scheme.kind,
+    host: url.hostname.replace(/^\[|\]$/g, ''),
+    port: Number(url.port || scheme.port),
+    database: Number(url.pathname.slice(1)),
+    user,
+    password,
+    tls: scheme.usesTls ? pems : undefined,
+    timeoutMs,
+  };
+}
+
+function invalidUrl(reason: string): UsageError {
+  const forms = 'redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE] or etcd://[USER:PASSWORD@]HOST[:PORT]';
+  const advice = `use ${forms}, with rediss:// or etcds:// for TLS, and percent-encode the password`;
+  return new UsageError('the URL of the source is invalid', reason, advice);
+}
+
+function decodeCredential(text: string): string | undefined {
+  try {
+    return decodeURIComponent(text) || undefined;
+  } catch {
+    throw invalidUrl('its user or password contains an invalid % sequence');
+  }
+}
+
+async function readSourcePems(flags: SourceServerFlags): Promise<PemTexts> {
+  const paths = { ca: flags.sourceTlsCa, cert: flags.sourceTlsCert, key: flags.sourceTlsKey };
+  const pems: PemTexts = {};
+  for (const field of ['ca', 'cert', 'key'] as const) {
+    const path = paths[field];
+    if (path !== undefined) pems[field] = await readFlagFile(`--source-tls-${field}`, path);
+  }
+  return pems;
+}
+
+/** The error omits the path, in case the user passed the secret itself by mistake. */
+function readFlagFile(flag: string, path: string): Promise<string> {
+  return readFile(path, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
+    throw new UsageError(
+      `cannot read the file given by ${flag}`,
+      `reading it failed with ${code}`,
+      'specify a readable file',
+    );
+  });
+}
+
+/** Converts an error of a server or its client library. It drops the cause, which may hold the password. */
+export function sourceError({ kind, host, port, password }: SourceServer, error: unknown): unknown {
+  if (EraftError.is(error) || error instanceof UsageError) return error;
+  const { message, code } = error as NodeJS.ErrnoException;
+  const reason = (password ? message.replaceAll(password, '***') : message).trim() || code;
+  const advice = `check that ${kind} is running, and check its address, credentials and certificates`;
+  return new EraftError(
+    'ERAFT_UNAVAILABLE',
+    `cannot read from ${kind} at ${host}:${port}: ${reason}\n  do:   ${advice}`,
+  );
+}
+
+/** Returns the start of a position. It prevents resuming with another server or prefix, which would omit keys. */
+export function fingerprint(serverId: string, prefix: Buffer): string {
+  return createHash('sha256').update(`${serverId}\n`).update(prefix).digest('hex').slice(0, 8);
+}
+
+export function cannotResume(reason: string): UsageError {
+  return new UsageError('cannot resume at this position', reason, 'repeat the import without --resume');
+}

@@ -1,0 +1,25 @@
+// The interface between `eraft import` and the files and servers that it reads.
+import type { PutEntry } from '../../client/key-value.js';
+
+export interface Batch {
+  readonly entries: readonly PutEntry[];
+  /** The value of `--resume` that continues after this batch. Undefined if the source cannot continue there. */
+  readonly position: string | undefined;
+}
+
+export interface ImportSource {
+  /** Yields batches of bounded size, which may be empty. */
+  read(): AsyncIterable<Batch>;
+  /** Releases files and connections, also while a read is pending. */
+  close(): void;
+}
+
+/** Selects the part of a source to import. */
+export interface Selection {
+  readonly prefix: Buffer;
+  /** The `position` of a batch of an earlier import. */
+  readonly resume: string | undefined;
+}
+
+/** Receives a key that eraft cannot store. The source skips the key unless this function throws. */
+export type OnUnsupported = (key: Buffer, problem: string) => void;
