@@ -15,6 +15,7 @@ import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import {
   inspectBackup,
+  inspectFiles,
   type RestoreChainOptions,
   restoreDataDir,
   verifyChain,
@@ -213,6 +214,22 @@ test('a chain follows expiry, lock renewals, idempotency keys and users', () =>
     assert.deepEqual(has(await restoredRows(chain.fulls[0] ?? '', { increments: chain.increments, dropLocks: true })), [
       'count',
     ]);
+  }));
+
+test('only nodes that restore the same chain get the same bootstrap id', () =>
+  withTempDir(async (root) => {
+    await using harness = await ShardedHarness.open({ seed: 4407, nodes: 1, splits: '' });
+    const chain = new Chain(harness, join(root, 'chain'));
+    for (let i = 0; i < 3; i++) await chain.addPoint();
+    const ids = [];
+    for (const [i, from] of [0, 0, 1].entries()) {
+      const dir = join(root, `node-${i}`);
+      await restore(chain.fulls[from] ?? '', dir, { increments: chain.increments.slice(from) });
+      const inspected = await inspectFiles(dir);
+      ids.push('nodeId' in inspected && inspected.bootstrapId);
+    }
+    assert.equal(ids[0], ids[1]);
+    assert.notEqual(ids[0], ids[2]);
   }));
 
 test('a broken chain is refused before anything is written', () =>

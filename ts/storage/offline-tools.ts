@@ -182,7 +182,7 @@ export async function verifyChain(full: string, increments: readonly string[]): 
  *
  * The directory must later be opened with the same `options.bootstrapId`, which identifies the new cluster. The node
  * combines that id with the backup's id when it connects to peers, so all nodes of the new cluster must be restored
- * from the same file, and with the same `keepRemainingTtls`. If that is true, keys get the time that they had left in
+ * from the same files, and with the same `keepRemainingTtls`. If that is true, keys get the time that they had left in
  * the backup. Otherwise they keep their deadlines.
  *
  * After a crash, the directory is empty, fully restored, or rejected when it is opened.

@@ -84,6 +84,12 @@ pub fn restore_data_dir(
     // The id of the last file's first snapshot identifies the backup. Nodes that were restored with
     // different options have different data, so they get different ids and cannot form one cluster.
     let mut origin_id = headers[0].id;
+    if !chain.increments.is_empty() {
+        // Chains from different full backups give the same keys, but not the same timers and lock
+        // holders, so such replicas would diverge.
+        let full_id = Reader::open_all(&*fs, chain.full)?[0].header().id;
+        origin_id = xor_with_origin_id(full_id, origin_id);
+    }
     origin_id[15] ^=
         u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
     create_cluster_dir(options, origin_id, |store| {
