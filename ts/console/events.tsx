@@ -102,7 +102,7 @@ function EventTable({ events, failure }: LoadedEvents) {
       <table class="events">
         <TableHead names={['Time', 'Type', 'Event', 'Node', 'User']} />
         <tbody>
-          {events.map(({ id, timeMs, type, message, count = 1, node, user }) => (
+          {events.map(({ id, timeMs, type, message, node, user }) => (
             <tr key={id}>
               <td class="muted">
                 <Timestamp ms={timeMs} />
@@ -111,7 +111,7 @@ function EventTable({ events, failure }: LoadedEvents) {
                 <span class={`badge ${TONES[type] ?? (/fail|gap/.test(type) ? 'warning' : 'note')}`}>{type}</span>
               </td>
               <td class="message">
-                <bdi>{message}</bdi> {count > 1 && <span class="muted">×{count}</span>}
+                <bdi>{message}</bdi>
               </td>
               <td data-name="Node">{node}</td>
               <td data-name="User">{user}</td>

@@ -46,11 +46,8 @@ export class StatusCollector {
   /** Returns additional status fields, which the server supplies. */
   #extraFields: () => object = () => ({});
   readonly #deps: StatusCollectorDeps;
-  #collectionInFlight: {
-    readonly deadline: number;
-    readonly withUsage: boolean;
-    readonly result: Promise<ClusterStatus>;
-  } | null = null;
+  /** The rounds in flight, by whether they include `shardUsage`. */
+  readonly #collections = new Map<boolean, { readonly deadline: number; readonly result: Promise<ClusterStatus> }>();
 
   constructor(deps: StatusCollectorDeps) {
     this.#deps = deps;
@@ -141,14 +138,14 @@ export class StatusCollector {
    */
   clusterStatus(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<ClusterStatus> {
     const deadline = this.#deps.clock.now() + timeoutMs;
-    if (this.#collectionInFlight?.withUsage !== withUsage || this.#collectionInFlight.deadline > deadline) {
-      const collection = { deadline, withUsage, result: this.#collectClusterStatus(timeoutMs, withUsage) };
-      this.#collectionInFlight = collection;
-      void collection.result.finally(() => {
-        if (this.#collectionInFlight === collection) this.#collectionInFlight = null;
-      });
-    }
-    return this.#collectionInFlight.result;
+    const inFlight = this.#collections.get(withUsage);
+    if (inFlight !== undefined && inFlight.deadline <= deadline) return inFlight.result;
+    const collection = { deadline, result: this.#collectClusterStatus(timeoutMs, withUsage) };
+    this.#collections.set(withUsage, collection);
+    void collection.result.finally(() => {
+      if (this.#collections.get(withUsage) === collection) this.#collections.delete(withUsage);
+    });
+    return collection.result;
   }
 
   /** Returns the status of every node, sorted by node id. */
