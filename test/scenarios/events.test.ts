@@ -1,7 +1,9 @@
 // The replicated event log under faults and floods. test/auth/events.test.ts covers the interfaces and permissions.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FRAME } from '../../ts/proto/frame.js';
+import { stampRequest } from '../../ts/proto/command-batch.js';
+import { FRAME, META_GROUP } from '../../ts/proto/frame.js';
+import { encodeMembersRequest } from '../../ts/proto/members.js';
 import { encodeEventsWrite } from '../../ts/proto/system-frames.js';
 import { ShardedHarness } from '../support/simulated/sharded-harness.js';
 import { SMALL_LOG } from './shards/small-log.js';
@@ -81,4 +83,48 @@ test('a flood is coalesced, evicts only its own type, and consumes no revision',
   assert.equal((await list(harness, 1, 'crash')).length, 1);
   assert.equal(lastIndex() - firstIndex, 15);
   assert.equal((await harness.runUntilDone(harness.client.put('a', '2'))).revision, revision + 1);
+});
+
+test('a large deletion keeps its bounds and its first time among many small ones', async () => {
+  await using harness = await open(4405, 1);
+  const record = (detail: string, deletedCount: number) =>
+    logOf(harness, 1).record({ type: 'range-deletion', message: 'deletion', detail, deletedCount });
+  const recordSmallOnes = () => {
+    for (let i = 0; i < 200; i++) record(`session/${i}`, 1);
+  };
+  recordSmallOnes();
+  record('order/', 100);
+  logOf(harness, 1).record({ type: 'crash', message: 'at the same time' });
+  await harness.runFor(50);
+  record('order/', 1);
+  for (let second = 0; second < 15; second++) {
+    recordSmallOnes();
+    await harness.runFor(1_000);
+  }
+  const oldest = (await list(harness, 1, 'range-deletion')).at(-1);
+  assert.equal(oldest?.message, 'deletion of 101 keys (2 times): order/');
+  assert.equal(oldest.timeMs, (await list(harness, 1, 'crash'))[0]?.timeMs);
+});
+
+test('status requests with and without usage each share one round', async () => {
+  await using harness = await open(4406, 1);
+  const { service } = harness.sim.kvNode(1);
+  const rounds = [true, false, true, false].map((withUsage) => service.clusterStatus(1_000, withUsage));
+  assert.equal(new Set(await harness.runUntilDone(Promise.all(rounds))).size, 2);
+});
+
+test('a join through the peer port is recorded once', async () => {
+  await using harness = await open(4407, 1);
+  const build = { version: '0.1.0', levelMin: 1, levelMax: 1 };
+  const frame = encodeMembersRequest({
+    type: 'join',
+    isRetry: false,
+    directoryId: 'e146aa8862586dab',
+    address: 'replica-2:2470',
+    ...build,
+  });
+  stampRequest(frame, FRAME.members, /* requestId */ 1, /* timeoutMs */ 1_000, META_GROUP);
+  harness.sim.kvNode(1).service.onJoinRequest(frame, { isOpen: true, respond: () => undefined });
+  await harness.runFor(2_500);
+  assert.equal((await list(harness, 1, 'admin')).length, 1);
 });

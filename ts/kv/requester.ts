@@ -17,7 +17,7 @@ export interface Requester extends ResponseSink {
   readonly forwardId?: number;
   /** True if this node sends the request on its own behalf (internal-client.ts). */
   readonly isInternal?: boolean;
-  /** True for the client that all users of a listener share. That listener records their events itself. */
+  /** True if a listener sends the request on behalf of one of its users, and records the request's events itself. */
   readonly isShared?: boolean;
   /** The authenticated identity and permissions of the client. */
   readonly caller?: Caller | undefined;

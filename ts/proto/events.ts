@@ -5,7 +5,23 @@ import { hasFields, isListOf, isNonNegativeInteger, isOptional, isString, requir
 import { malformed } from './table-reader.js';
 
 /** The position of a type selects its ring in the store, so add new types at the end. There is room for 16. */
-export const EVENT_TYPES = ['election', 'shard-election', 'crash', 'node-unreachable', 'node-reachable', 'node-joined', 'node-removed', 'shard-split', 'shard-moved', 'setting', 'user', 'admin', 'backup', 'range-deletion', 'flush'] as const;
+export const EVENT_TYPES = [
+  'election',
+  'shard-election',
+  'crash',
+  'node-unreachable',
+  'node-reachable',
+  'node-joined',
+  'node-removed',
+  'shard-split',
+  'shard-moved',
+  'setting',
+  'user',
+  'admin',
+  'backup',
+  'range-deletion',
+  'flush',
+] as const;
 export type EventType = (typeof EVENT_TYPES)[number] | `backup-${string}`;
 
 export const EVENTS_LIMIT = { default: 100, max: 2_000 } as const;
@@ -26,7 +42,7 @@ export interface ClusterEvent {
   readonly user?: string | undefined;
   /** A description for people. For administrators, it includes keys, parameters and the client's address. */
   readonly message: string;
-  /** The number of events that this one stands for, if several were coalesced. `timeMs` is that of the last. */
+  /** The number of events that this one stands for, if several were coalesced. `timeMs` is that of the first. */
   readonly count?: number | undefined;
 }
 
@@ -54,9 +70,19 @@ const optionalString = isOptional(isString());
 const DATE_MS_MAX = 8.64e15;
 const COMMON_FIELDS = {
   timeMs: (ms: unknown) => isNonNegativeInteger(ms) && (ms as number) <= DATE_MS_MAX,
-  type: isString(), node: optionalInteger, shard: optionalInteger, user: optionalString, message: isString(), count: optionalInteger,
+  type: isString(),
+  node: optionalInteger,
+  shard: optionalInteger,
+  user: optionalString,
+  message: isString(),
+  count: optionalInteger,
 };
-const isStoredEvent = hasFields({ ...COMMON_FIELDS, detail: optionalString, deletedCount: optionalInteger, writeId: optionalString });
+const isStoredEvent = hasFields({
+  ...COMMON_FIELDS,
+  detail: optionalString,
+  deletedCount: optionalInteger,
+  writeId: optionalString,
+});
 const isEventsReply = hasFields({ events: isListOf(hasFields({ ...COMMON_FIELDS, id: isNonNegativeInteger })) });
 
 /** Returns the position of `type` in `EVENT_TYPES`, or -1. */

@@ -37,6 +37,7 @@ function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinRequ
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);
   router.handle(frame, {
+    isShared: true,
     get alive() {
       // There is no disconnect event, so a disconnect is noticed here. `abandon` logs the outcome as unknown.
       if (!connection.isOpen) auditor.abandon();

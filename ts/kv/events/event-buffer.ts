@@ -7,11 +7,13 @@ const COUNTED_USERS_MAX = 4;
 /** The limit of native/core/src/store/apply/events.rs. */
 const EVENT_BYTES_MAX = 1024;
 const TEXT_LENGTH_MAX = 400;
+/** A deletion of this many keys is bounded and stored with the flushes, where routine small ones cannot displace it. */
+const LARGE_DELETION_KEYS = 100;
 
 /** Holds and coalesces the events that a node has not sent yet. Each type has its own bound. */
 export class EventBuffer {
   /** Ordered by their last occurrence. */
-  readonly #events = new Map<string, StoredEvent>();
+  readonly #events = new Map<string, { readonly event: StoredEvent; readonly isLarge: boolean }>();
   readonly #sizeByType = new Map<string, number>();
 
   get isEmpty(): boolean {
@@ -23,12 +25,15 @@ export class EventBuffer {
     if (this.#tryAdd(event, DISTINCT_MAX)) return;
     const { timeMs, type, user, deletedCount } = event;
     const summary = { timeMs, type, deletedCount, message: `further ${type} events` };
-    if (!this.#tryAdd({ ...summary, user }, DISTINCT_MAX + COUNTED_USERS_MAX)) this.#tryAdd(summary, Number.POSITIVE_INFINITY);
+    if (!this.#tryAdd({ ...summary, user }, DISTINCT_MAX + COUNTED_USERS_MAX))
+      this.#tryAdd(summary, Number.POSITIVE_INFINITY);
   }
 
   /** Empties the buffer, and returns its events as the value of an `events` command. */
   take(): string {
-    const lines = [...this.#events.values()].map(encodeLine);
+    const lines = [...this.#events.values()].map(({ event, isLarge }) =>
+      encodeLine(event, ringOf(isLarge ? 'flush' : event.type)),
+    );
     this.#events.clear();
     this.#sizeByType.clear();
     return lines.join('\n');
@@ -38,19 +43,22 @@ export class EventBuffer {
     const { type, node, shard, user, message, detail } = event;
     const key = JSON.stringify([type, node, shard, user, message, detail]);
     const earlier = this.#events.get(key);
+    const isLarge = earlier?.isLarge || (event.deletedCount ?? 0) >= LARGE_DELETION_KEYS;
     if (earlier === undefined) {
-      const size = this.#sizeByType.get(type) ?? 0;
+      const countedAs = isLarge ? 'flush' : type;
+      const size = this.#sizeByType.get(countedAs) ?? 0;
       if (size >= sizeMax) return false;
-      this.#sizeByType.set(type, size + 1);
+      this.#sizeByType.set(countedAs, size + 1);
     }
     this.#events.delete(key);
-    this.#events.set(key, earlier === undefined ? event : coalesce(earlier, event));
+    this.#events.set(key, { event: earlier === undefined ? event : coalesce(earlier.event, event), isLarge });
     return true;
   }
 }
 
-function coalesce({ count = 1, deletedCount = 0 }: StoredEvent, next: StoredEvent): StoredEvent {
-  return { ...next, count: count + 1, deletedCount: deletedCount + (next.deletedCount ?? 0) || undefined };
+/** Keeps the first time, because an operator restores to a time before a deletion began. */
+function coalesce({ timeMs, count = 1, deletedCount = 0 }: StoredEvent, next: StoredEvent): StoredEvent {
+  return { ...next, timeMs, count: count + 1, deletedCount: deletedCount + (next.deletedCount ?? 0) || undefined };
 }
 
 function shorten(event: StoredEvent, lengthMax: number): StoredEvent {
@@ -59,9 +67,9 @@ function shorten(event: StoredEvent, lengthMax: number): StoredEvent {
   return { ...event, message: cut(message), detail: detail && cut(detail), user: user && cut(user) };
 }
 
-function encodeLine(event: StoredEvent): string {
+function encodeLine(event: StoredEvent, ring: number): string {
   let json = JSON.stringify(event);
   for (let length = TEXT_LENGTH_MAX / 2; length > 0 && Buffer.byteLength(json) > EVENT_BYTES_MAX; length >>= 1)
     json = JSON.stringify(shorten(event, length));
-  return String.fromCharCode('a'.charCodeAt(0) + ringOf(event.type)) + json;
+  return String.fromCharCode('a'.charCodeAt(0) + ring) + json;
 }
