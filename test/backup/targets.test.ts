@@ -144,6 +144,24 @@ test('an S3 error omits the credentials that the server repeats', async (context
   assert.ok(!error.includes(server.environment.AWS_ACCESS_KEY_ID));
 });
 
+test('S3 finds a credentials file that is created or replaced later', async (context) => {
+  const path = join(dir, 'credentials');
+  const { env } = process;
+  process.env = { AWS_SHARED_CREDENTIALS_FILE: path, AWS_CONFIG_FILE: '/dev/null', AWS_EC2_METADATA_DISABLED: 'true' };
+  context.after(() => {
+    process.env = env;
+  });
+  let validKey = '';
+  const target = await faultyTarget(context, ({ headers }, response) =>
+    response.writeHead(headers.authorization?.includes(`=${validKey}/`) ? 204 : 403).end(),
+  );
+  for (validKey of ['first', 'second']) {
+    await assert.rejects(target.delete('eraft.a'), { code: 'ERAFT_IO' });
+    await writeFile(path, `[default]\naws_access_key_id=${validKey}\naws_secret_access_key=secret\n`);
+    await target.delete('eraft.a');
+  }
+});
+
 test('a malformed location, or one with credentials, is refused without being repeated', () => {
   for (const location of [
     '',

@@ -20,6 +20,8 @@ const UPLOAD_BYTES_PER_MS_MIN = 100;
 /** Some servers copy the whole object when they join its parts. */
 const JOIN_MS_PER_PART = 1_000;
 const ABANDONED_AFTER_MS = 48 * 3_600_000;
+/** The HTTP statuses with which servers refuse expired or revoked credentials. */
+const REFUSAL_STATUSES = [400, 401, 403];
 
 type Request<T> = (client: S3, options: { abortSignal: AbortSignal }) => Promise<T>;
 
@@ -136,6 +138,9 @@ export class S3Target implements BackupTarget {
     } catch (error) {
       throwIfAborted(signal);
       if (EraftError.is(error)) throw error;
+      // A client keeps credentials without an expiry time forever, so only a new one finds their replacement.
+      if (REFUSAL_STATUSES.some((status) => status === httpStatusOf(error)))
+        this.#client = this.#client?.then((previous) => createClient(this.#s3, previous));
       const reason = controller.signal.aborted ? 'the server did not respond in time' : describeFailure(error);
       throw new EraftError('ERAFT_IO', `cannot ${action} ${this.location}: ${reason}`);
     } finally {
@@ -145,23 +150,32 @@ export class S3Target implements BackupTarget {
   }
 }
 
+function httpStatusOf(error: unknown): number | undefined {
+  return (error as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
+}
+
 /** Uses only the error's code, because servers repeat the access key and the session token in their messages. */
 function describeFailure(error: unknown): string {
-  const { name, code, $metadata } = error as NodeJS.ErrnoException & { $metadata?: { httpStatusCode?: number } };
+  const { name, code } = error as NodeJS.ErrnoException;
   if (name === 'CredentialsProviderError')
     return 'no credentials were found. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or create ~/.aws/credentials.';
-  const status = $metadata?.httpStatusCode;
+  const status = httpStatusOf(error);
   if (status === undefined) return `${code ?? name}. Check the endpoint and the network.`;
   const reason = /^([A-Z]{1,2}[a-z]+){1,8}$/.test(name) ? `${name} (HTTP ${status})` : `HTTP ${status}`;
   if (status >= 500) return `${reason}. Check the server and its free space.`;
   return `${reason}. Check the bucket, the region, the credentials and their permissions.`;
 }
 
-async function createClient({ endpoint, region }: S3Location): Promise<S3> {
+/** @param previous - A client whose connections the new one takes over. */
+async function createClient({ endpoint, region }: S3Location, previous?: S3): Promise<S3> {
   const sdk = await import('./s3-sdk.js');
   // The warning is about later versions of the SDK than the bundled one.
   process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED ??= 'true';
+  // The SDK passes this on to its credential providers, which otherwise read ~/.aws only once per process.
+  const credentialOptions = { ignoreCache: true };
   const client = new sdk.S3({
+    ...credentialOptions,
+    ...(previous !== undefined && { requestHandler: previous.config.requestHandler }),
     ...(endpoint === undefined ? { followRegionRedirects: true } : { endpoint, forcePathStyle: true }),
     region: region ?? (process.env.AWS_REGION || 'us-east-1'),
     // The signature already covers the body, and many S3-compatible servers reject the additional checksums.
