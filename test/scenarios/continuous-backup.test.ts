@@ -49,6 +49,17 @@ test('an unusable target is refused, and backup stays off', async () => {
   assert.equal(await statusOf(harness), null);
 });
 
+test('the retention can be shortened while the target refuses writes', async () => {
+  const target = new MemoryTarget();
+  await using harness = await openCluster(() => target);
+  await enable(harness);
+  target.intercept = (operation) => assert.notEqual(operation, 'put');
+  const retentionMs = 86_400_000;
+  await harness.runUntilDone(harness.cluster.setBackup({ target: '/memory', retentionMs }));
+  assert.equal((await statusOf(harness))?.retentionMs, retentionMs);
+  await assert.rejects(enable(harness, '/other'), { code: 'ERAFT_BAD_REQUEST' });
+});
+
 test('followers report a directory that is not shared, and do not write to it as leaders', async () => {
   await using harness = await openCluster(() => new MemoryTarget());
   await enable(harness);

@@ -8,8 +8,8 @@ export interface StoredObject {
 /**
  * A flat collection of named objects, in which continuous backup stores its files.
  *
- * Every method fails with `ERAFT_IO` if the storage fails or is unreachable, with `ERAFT_DISK_FULL` if it is full, and
- * with `ERAFT_ABORTED` if `signal` is aborted. No error contains credentials.
+ * Every method fails with `ERAFT_IO` if the storage fails or is unreachable, with `ERAFT_DISK_FULL` if a directory is
+ * full, and with `ERAFT_ABORTED` if `signal` is aborted. A full bucket gives `ERAFT_IO`. No error contains credentials.
  */
 export interface BackupTarget {
   /** The directory or URL. It contains no credentials. */

@@ -60,7 +60,7 @@ export class ContinuousBackup {
   }
 
   /**
-   * Claims a target for this cluster, which proves that this node can write to it.
+   * Claims a target for this cluster. For a new target, this proves that this node can write to it.
    *
    * @throws EraftError (rejects) ERAFT_BAD_REQUEST
    */
@@ -74,14 +74,12 @@ export class ContinuousBackup {
       if (parseBackupLocation(location).kind === 'directory' && !isAbsolute(location))
         throw new EraftError('ERAFT_CONFIG', 'a directory must be given as an absolute path');
       const target = this.#targetAt(location);
+      const isClaimed = await hasOwnerMarker(target, clusterId, signal);
+      // The retention of a full target must remain changeable, so nothing is written to the target in use.
+      if (isClaimed && cluster.membership.conf.backup?.target === location) return;
       // Opening the catalog lists the whole target, and refuses one that belongs to another cluster.
-      if (!(await hasOwnerMarker(target, clusterId, signal)))
-        await Catalog.open(target, { writer: { clusterId, random }, signal });
-      await writeOwnerMarker(target, clusterId, signal).catch((error) => {
-        // The retention of a full target must remain changeable.
-        const isInUse = cluster.membership.conf.backup?.target === location;
-        if (!(isInUse && EraftError.is(error) && error.code === 'ERAFT_DISK_FULL')) throw error;
-      });
+      if (!isClaimed) await Catalog.open(target, { writer: { clusterId, random }, signal });
+      await writeOwnerMarker(target, clusterId, signal);
     } catch (cause) {
       const message = `node ${cluster.nodeId} cannot use the backup target: ${describeFailure(cause)}`;
       throw new EraftError('ERAFT_BAD_REQUEST', message, { cause });
