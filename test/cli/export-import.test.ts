@@ -95,6 +95,18 @@ transferTest('an export that is truncated or lacks any line fails the import', a
   assert.equal((await run(['import', '-', '--resume', '3'], stdout + stdout)).code, EXIT.ok);
 });
 
+transferTest('a position in one export is refused for a newer one, whose lines have moved', async ({ store, run }) => {
+  await store.putAll(entriesOf('abc'));
+  const { stdout: original } = await run(['export']);
+  const { stderr } = await run(['import', '-'], original.slice(0, original.indexOf('{"key":"b"')));
+  const resume = ['import', '-', '--json', '--resume', positionIn(stderr)];
+  await store.delete('a');
+  const { stdout: newer } = await run(['export']);
+  await store.delete('c');
+  assert.deepEqual([(await run(resume, newer)).code, await store.has('c')], [EXIT.usage, false]);
+  assert.equal(JSON.parse((await run(resume, original)).stdout).keys, 2);
+});
+
 transferTest('a resumed export has each key once, and records its second snapshot', async ({ store, run, dir }) => {
   await store.putAll(entriesOf('abc'));
   const { stdout } = await run(['export']);

@@ -1,5 +1,6 @@
 // Reads JSON Lines from a file or a pipe. A position is the number of the next line, so it stays valid when the user
-// corrects a bad line.
+// corrects a bad line. In an export it also has a fingerprint of the header: repeating `eraft export | eraft import -`
+// reads a newer snapshot, in which the skipped lines may hold other keys.
 import type { Readable } from 'node:stream';
 import { EraftError } from '../../base/errors.js';
 import type { PutEntry } from '../../client/key-value.js';
@@ -7,21 +8,26 @@ import { integerArgument } from '../commands/client-options.js';
 import { invalidValue } from '../exit.js';
 import { parseLine, readLines } from './json-lines.js';
 import type { Batch, ImportSource, Selection } from './source.js';
+import { cannotResume, fingerprint } from './source-server.js';
 
 export class FileSource implements ImportSource {
   readonly #open: () => Readable;
   readonly #prefix: Buffer;
+  readonly #resume: string;
   readonly #firstLine: number;
   readonly #warn: (message: string) => void;
   #input: Readable | undefined;
   #nextLine = 1;
+  /** The fingerprint of the headers so far, followed by a dot. Empty before the first header. */
+  #exportId = '';
   /** The number of entries since the header of an export. Undefined before a header and after a trailer. */
   #exportedKeys: number | undefined;
 
   constructor(open: () => Readable, { prefix, resume = '1' }: Selection, warn: (message: string) => void) {
     this.#open = open;
     this.#prefix = prefix;
-    this.#firstLine = integerArgument('--resume', resume, 1);
+    this.#resume = resume;
+    this.#firstLine = integerArgument('--resume', resume.replace(/^[\da-f]{8}\./, ''), 1);
     this.#warn = warn;
   }
 
@@ -33,7 +39,7 @@ export class FileSource implements ImportSource {
         for (const text of lines) {
           const entry = this.#parse(text);
           if (entry !== undefined && this.#isSelected(entry)) entries.push(entry);
-          this.#nextLine++;
+          if (++this.#nextLine === this.#firstLine) this.#assertSameExport();
         }
         yield this.#batchOf(entries);
         entries = [];
@@ -54,7 +60,17 @@ export class FileSource implements ImportSource {
   }
 
   #batchOf(entries: PutEntry[]): Batch {
-    return { entries, position: String(Math.max(this.#nextLine, this.#firstLine)) };
+    return { entries, position: this.#nextLine < this.#firstLine ? this.#resume : this.#position() };
+  }
+
+  #position(): string {
+    return `${this.#exportId}${this.#nextLine}`;
+  }
+
+  /** A plain line number is accepted for any input. */
+  #assertSameExport(): void {
+    if (this.#resume.includes('.') && this.#resume !== this.#position())
+      throw cannotResume('it belongs to another export or prefix, so keys could be left out');
   }
 
   #isSelected({ key }: PutEntry): boolean {
@@ -75,6 +91,7 @@ export class FileSource implements ImportSource {
       if (this.#exportedKeys !== undefined)
         throw new SyntaxError('it starts an export, but the previous one has no end');
       this.#exportedKeys = 0;
+      this.#exportId = `${fingerprint(this.#exportId + json, this.#prefix)}.`;
     } else if ('end' in line) {
       if (this.#exportedKeys === undefined) throw new SyntaxError('it ends an export whose first line is missing');
       if (line.keys !== this.#exportedKeys)

@@ -114,9 +114,9 @@ export function sourceError({ kind, host, port, password }: SourceServer, error:
   );
 }
 
-/** Returns the start of a position. It prevents resuming with another server or prefix, which would omit keys. */
-export function fingerprint(serverId: string, prefix: Buffer): string {
-  return createHash('sha256').update(`${serverId}\n`).update(prefix).digest('hex').slice(0, 8);
+/** Returns the start of a position. It prevents resuming with another source or prefix, which would omit keys. */
+export function fingerprint(sourceId: string, prefix: Buffer): string {
+  return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, 8);
 }
 
 export function cannotResume(reason: string): UsageError {
