@@ -170,6 +170,8 @@ test('--at restores the newest point that is not after it, warns of a gap, and r
   const inGap = await restore(`${location} --at 2026-03-14T10:00:00.455Z --prefix e/ --merge --json`);
   assert.match(inGap.stderr, /gap/);
   assert.deepEqual([JSON.parse(inGap.stdout).point.time, await kv.get('e/key')], [first, first]);
+  const withoutTime = await restore(`${location} --prefix e/ --replace`);
+  assert.deepEqual([withoutTime.code, await kv.get('e/key')], [EXIT.usage, first]);
   const exact = await restore(`${location} --at ${second} --dir ${dir}/node --peers 1=a:1,2=b:1,3=c:1`);
   assert.ok(exact.stdout.includes(`--at ${second}`), exact.stderr);
   const early = await restore(`${location} --at 2026-03-14T09:00Z --dir ${dir}/never`);

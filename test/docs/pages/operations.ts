@@ -51,7 +51,7 @@ async function testUndoDeletion(sandbox: Sandbox, takeSnippet: TakeSnippet): Pro
   await machine.start('eraft serve');
   await machine.retryUntil(READY_CHECK);
   await machine.run('eraft put order/1 paid && mkdir backups && eraft backup enable $PWD/backups');
-  await machine.retryUntil('eraft restore backups --all --merge --dry-run');
+  await machine.retryUntil('eraft restore backups --at $(date -u +%FT%TZ) --all --merge --dry-run');
   const time = new Date().toISOString();
   const adapted = (fragment: string): string =>
     takeSnippet(fragment).replace('/mnt', '$PWD').replace('2026-03-14T09:30:00Z', time);

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { type CommandAction, type ExitCode, UsageError } from '../exit.js';
 import type { Io } from '../io.js';
 import { type DataDirFlags, restoreIntoDataDir } from '../restore/data-dir.js';
-import { type PrefixFlags, restoreIntoCluster } from '../restore/prefix.js';
+import { CLUSTER_TIMEOUT_MS, type PrefixFlags, restoreIntoCluster } from '../restore/prefix.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
 import { addClientFlags, rejectRepetition } from './client-options.js';
 
@@ -39,7 +39,7 @@ async function restore(source: string, flags: RestoreFlags, io: Io): Promise<Exi
 
 const HELP = `
 With --data-dir or --config, it creates the data directory for one node of a new cluster.
-With --prefix or --all, it writes to a running cluster. Run it again to resume it.
+With --prefix or --all, it writes to a running cluster, and a location needs --at. Run it again to resume it.
 Temporary files go to TMPDIR, which may need space for the backup and for all of its data.`;
 
 export function addRestoreCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
@@ -64,7 +64,7 @@ export function addRestoreCommand(program: Command, io: Io, run: (action: Comman
     .option('--merge', 'create and overwrite keys, and keep those that the backup does not have')
     .option('--replace', 'create and overwrite keys, and delete those that the backup does not have')
     .option('--dry-run', 'only count the keys that --merge or --replace would change');
-  addClientFlags(command)
+  addClientFlags(command, CLUSTER_TIMEOUT_MS)
     .addHelpText('after', HELP)
     .action((source: string, flags: RestoreFlags) => run(() => restore(source, flags, io)));
 }

@@ -18,7 +18,7 @@ import { withStatusLine } from '../progress.js';
 import type { TemporaryDirectory } from '../temporary-directory.js';
 import { createDataDir } from './data-dir.js';
 import { RangeRestore, type RangeRestoreOptions, type RestoreCounts } from './range-restore.js';
-import { type Backup, describePoint, fetchBackup, pointToJson } from './source.js';
+import { type Backup, describePoint, fetchBackup, isLocation, pointToJson } from './source.js';
 
 export interface PrefixFlags extends ClientFlags {
   readonly at?: string;
@@ -31,6 +31,8 @@ export interface PrefixFlags extends ClientFlags {
   readonly dryRun?: boolean;
 }
 
+/** Long enough for a restore to outlast an election or a write stall. */
+export const CLUSTER_TIMEOUT_MS = 30_000;
 /** The temporary store is scanned once, so a large cache would only use memory. */
 const TEMPORARY_CACHE_BYTES = 8 * 1024 * 1024;
 const TEMPORARY_TIMEOUT_MS = 600_000;
@@ -115,7 +117,14 @@ export function restoreIntoCluster(
   temporary: TemporaryDirectory,
 ): Promise<ExitCode> {
   const options = resolveOptions(flags);
-  return withClient(flags, io, async (client) => {
+  // Without a fixed time, a repeated command would also choose a newer point instead of resuming.
+  if (flags.at === undefined && isLocation(source))
+    throw new UsageError(
+      'a restore from a backup location into a running cluster needs --at',
+      'the newest restore point may already contain the mistake, and restoring it would only undo the latest writes',
+      'add --at with a time before the mistake; eraft backup list shows what can be restored',
+    );
+  const restore = async (client: KeyValue): Promise<ExitCode> => {
     // Report a missing permission or an invalid prefix before the download.
     await hasKeys(client, options.prefix).catch((error: unknown) => {
       throw explainForbiddenRange(error, flags);
@@ -135,5 +144,6 @@ export function restoreIntoCluster(
     } finally {
       await saved.close();
     }
-  });
+  };
+  return withClient(flags, io, restore, CLUSTER_TIMEOUT_MS);
 }

@@ -122,6 +122,13 @@ async function download(
   return { ...files, snapshots, isFromLocation: true, startedAtMs, timeMs };
 }
 
+/** Tells the location of a continuous backup from a file or a pipe. */
+export function isLocation(source: string): boolean {
+  return (
+    source.includes('://') || (source !== '-' && statSync(source, { throwIfNoEntry: false })?.isDirectory() === true)
+  );
+}
+
 /** Returns the newest backup in `source` that is not after the time `at`. */
 export async function fetchBackup(
   source: string,
@@ -130,8 +137,7 @@ export async function fetchBackup(
   temporary: TemporaryDirectory,
 ): Promise<Backup> {
   const atMs = at === undefined ? undefined : parseTime('--at', at);
-  if (source.includes('://') || (source !== '-' && statSync(source, { throwIfNoEntry: false })?.isDirectory()))
-    return download(source, atMs, io, temporary);
+  if (isLocation(source)) return download(source, atMs, io, temporary);
   const backup = await readFileOrPipe(source, io, temporary);
   if (atMs === undefined || (backup.timeMs !== undefined && backup.timeMs <= atMs)) return backup;
   throw new UsageError(
