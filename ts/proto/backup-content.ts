@@ -30,7 +30,7 @@ export interface PositionReply extends Omit<GroupPosition, 'group'> {
 }
 
 /** Requests a `PositionReply`. */
-export const POSITION_CONTENT = Uint8Array.of(KIND.position);
+export const POSITION_CONTENT: Uint8Array = Uint8Array.of(KIND.position);
 
 /** @param timeMs - The Unix time that the backup records. */
 export function encodeFullContent(timeMs: number): Uint8Array {

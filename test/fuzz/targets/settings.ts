@@ -4,6 +4,10 @@ import { buffer } from 'node:stream/consumers';
 import { parseBackupLocation } from '../../../ts/backup/location.js';
 import { decodeFile, decodePositions, encodeObject, parseObjectName } from '../../../ts/backup/object-format.js';
 import { bytes, integer, labels, type OptionType, peers } from '../../../ts/cli/config/option-types.js';
+import { parseDuration } from '../../../ts/cli/duration.js';
+import { UsageError } from '../../../ts/cli/exit.js';
+import { parseTime } from '../../../ts/cli/restore/time.js';
+import { parseLine } from '../../../ts/cli/transfer/json-lines.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/transport/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
 import { type Decoder, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
@@ -40,6 +44,22 @@ async function readBackupObject(chunks: readonly Buffer[]): Promise<unknown> {
 }
 
 export const SETTINGS: Target = {
+  duration: decoder({
+    samples: ['90s', '1500ms', '7d'],
+    decode: (text) => parseDuration('duration', textOf(text), 'correct it'),
+    isExpectedError: (error) => error instanceof UsageError,
+    encode: (ms) => `${ms}ms`,
+  }),
+  time: decoder({
+    samples: ['2026-03-14T09:30:00.250Z', '2026-03-14 10:30 +01:00'],
+    decode: (text) => parseTime('--at', textOf(text)),
+    isExpectedError: (error) => error instanceof UsageError,
+  }),
+  'import-line': decoder({
+    samples: ['{"key":"a","value":{"base64":"/w=="},"ttlMs":5}'],
+    decode: (text) => parseLine(textOf(text)),
+    isExpectedError: (error) => error instanceof SyntaxError,
+  }),
   'backup-location': decoder({
     samples: ['/var/backups', 's3://bucket/a/b?endpoint=http://host:1&region=eu-1'],
     decode: (text) => parseBackupLocation(textOf(text)),

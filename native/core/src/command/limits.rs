@@ -46,4 +46,4 @@ const _: () = assert!(BATCH_BYTES_MAX + 1024 <= ENTRY_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX == eraft_redis::KEY_BYTES_MAX);
 const _: () = assert!(VALUE_BYTES_MAX == eraft_redis::VALUE_BYTES_MAX);
 /// The length of the key of an `EVENTS` command.
-pub const EVENT_BATCH_ID_BYTES: usize = 24;
+pub(crate) const EVENT_BATCH_ID_BYTES: usize = 24;
