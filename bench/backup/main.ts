@@ -30,7 +30,7 @@ function backupCommand(): Command {
       '--rounds <number>',
       'measurements with and without backup; the median is reported',
       integerParser(1, 99),
-      2,
+      5,
     )
     .option('--shards <number>', 'number of shards that counts as many', integerParser(2, 10_000), 64)
     .option('--points <number>', 'restore points to wait for in the points case', integerParser(1, 1_000), 1)

@@ -48,8 +48,10 @@ function compare(name: string, options: OverheadOptions, context: BenchContext):
   const { workspace } = context;
   return withCluster(context, `${name}-off`, (off) =>
     withCluster(context, `${name}-on`, async (on) => {
-      await Promise.all([on, off].map(({ cluster }) => warmUpEraft(workspace, cluster, PUTS, options.warmupOps)));
       const monitor = await BackupMonitor.enable(on.client, join(workspace.dir, `${name}-backup`));
+      // The warm-up includes the backup's code, so that neither cluster is measured while it is being compiled.
+      await Promise.all([on, off].map(({ cluster }) => warmUpEraft(workspace, cluster, PUTS, options.warmupOps)));
+      await monitor.waitForPointAfter(Date.now());
       return measureRounds({ on, off }, monitor, options, context);
     }),
   );
