@@ -5,8 +5,8 @@
  */
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
-import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';
 import { prefixOrAllKeys } from '../client/range.js';
+import { isHistoryLost, isTransientError } from '../client/watch/change-log.js';
 import { putWithTtl } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 

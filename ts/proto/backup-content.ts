@@ -1,9 +1,9 @@
 // Selects what a backup stream reads from one group. The addon decodes these bytes: a kind u8, and then u64 fields.
 // Empty content selects the group's Raft snapshot.
-import { readU64 } from './table-reader.js';
+
 import { readJson } from './json-frames.js';
 import { hasFields, isListOf, isString } from './json-validators.js';
-import { malformed } from './table-reader.js';
+import { malformed, readU64 } from './table-reader.js';
 
 const KIND = { full: 1, incremental: 2, position: 3 };
 const POSITION_REPLY_BYTES = 41;

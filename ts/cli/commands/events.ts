@@ -15,9 +15,16 @@ async function printEvents(flags: EventsFlags, io: Io): Promise<ExitCode> {
   const { type } = flags;
   const limit = flags.limit === undefined ? undefined : integerArgument('--limit', flags.limit, 1, EVENTS_LIMIT.max);
   const before = flags.before === undefined ? undefined : integerArgument('--before', flags.before, 1);
-  if (type !== undefined && ringOf(type) < 0) throw invalidValue('--type', type, 'there is no such type of event', `use one of ${EVENT_TYPES.join(', ')}`);
+  if (type !== undefined && ringOf(type) < 0)
+    throw invalidValue('--type', type, 'there is no such type of event', `use one of ${EVENT_TYPES.join(', ')}`);
   const events = await withClient(flags, io, (client) => client.cluster.events({ limit, before, type }));
-  const rows = events.map((event) => [String(event.id), new Date(event.timeMs).toISOString(), event.type, event.user ?? '-', event.message]);
+  const rows = events.map((event) => [
+    String(event.id),
+    new Date(event.timeMs).toISOString(),
+    event.type,
+    event.user ?? '-',
+    event.message,
+  ]);
   const lines = rows.length === 0 ? ['no events'] : formatTable([['ID', 'TIME', 'TYPE', 'USER', 'MESSAGE'], ...rows]);
   await writeResult(io, flags, events, `${lines.join('\n')}\n`);
   return EXIT.ok;

@@ -4,7 +4,14 @@ import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import { type ClusterEvent, decodeEventFilter, EVENTS_LIMIT, type EventFilter, eventFromRow, type StoredEvent } from '../../proto/events.js';
+import {
+  type ClusterEvent,
+  decodeEventFilter,
+  EVENTS_LIMIT,
+  type EventFilter,
+  eventFromRow,
+  type StoredEvent,
+} from '../../proto/events.js';
 import { FRAME } from '../../proto/frame.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
@@ -61,7 +68,8 @@ export class EventLog {
 
   /** Sends the next batch now, if there is one and the meta group has a leader. Returns whether it did. */
   flush(): boolean {
-    if (!this.#isRecording || this.#isSending || !this.#hasEvents || this.#deps.cluster.metaReplica.leader === 0) return false;
+    if (!this.#isRecording || this.#isSending || !this.#hasEvents || this.#deps.cluster.metaReplica.leader === 0)
+      return false;
     this.#unconfirmed ??= { id: this.#nextBatchId(), lines: this.#buffer.take() };
     const { id, lines } = this.#unconfirmed;
     this.#isSending = true;
@@ -82,7 +90,10 @@ export class EventLog {
    *
    * @param caller - Undefined for the application that embeds the node, which has all rights.
    */
-  async list({ limit = EVENTS_LIMIT.default, before = Number.POSITIVE_INFINITY, type }: EventFilter, caller: Caller | undefined): Promise<ClusterEvent[]> {
+  async list(
+    { limit = EVENTS_LIMIT.default, before = Number.POSITIVE_INFINITY, type }: EventFilter,
+    caller: Caller | undefined,
+  ): Promise<ClusterEvent[]> {
     this.#scan ??= this.#deps.client.request(encodeEventsScan(), FRAME.scanPage, eventsInPage).finally(() => {
       this.#scan = undefined;
     });
@@ -139,7 +150,9 @@ function eventsInPage(page: Uint8Array): NumberedEvent[] {
   }
   events.sort((a, b) => b.id - a.id);
   const firstIds = new Map(events.map(({ writeId, id }) => [writeId, id]));
-  return events.filter(({ writeId, id, count }) => writeId === undefined || count !== undefined || firstIds.get(writeId) === id);
+  return events.filter(
+    ({ writeId, id, count }) => writeId === undefined || count !== undefined || firstIds.get(writeId) === id,
+  );
 }
 
 function toClusterEvent(event: NumberedEvent, isAdmin: boolean): ClusterEvent {

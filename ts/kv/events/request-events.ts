@@ -52,10 +52,12 @@ export class RequestEvents {
   #observeEmbeddedAction(frame: Uint8Array, pending: PendingRequest): void {
     const auditor = this.#auditors.get(pending.requester) ?? new FrameAuditor();
     this.#auditors.set(pending.requester, auditor);
-    const beginAudit = ({ action, details }: AuditAction) => (outcome: string) => {
-      const event = auditEvent(action, details, outcome);
-      if (event !== undefined) this.#record(event);
-    };
+    const beginAudit =
+      ({ action, details }: AuditAction) =>
+      (outcome: string) => {
+        const event = auditEvent(action, details, outcome);
+        if (event !== undefined) this.#record(event);
+      };
     auditor.onRequest({ whoami: ANONYMOUS_USER, beginAudit }, frame);
     pending.observeResponses((response) => auditor.onResponse(response));
   }
@@ -89,7 +91,11 @@ function recordResults(body: Uint8Array, deletions: Deletions, shard: number, re
     if (results.commandStatus === COMMAND_STATUS.conditionFailed) {
       for (let left = results.conditionCount; left > 0; left--) results.next();
     } else if (bounds !== undefined && results.commandStatus === COMMAND_STATUS.ok && results.number > 0)
-      record({ ...rangeDeletionEvent(...bounds, results.number), shard, writeId: `${shard}/${results.firstRevision + position}` });
+      record({
+        ...rangeDeletionEvent(...bounds, results.number),
+        shard,
+        writeId: `${shard}/${results.firstRevision + position}`,
+      });
   }
 }
 
