@@ -40,12 +40,8 @@ const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
  * own additions but not those of other nodes, so a node opens it again whenever it becomes the leader. All methods may
  * run concurrently. docs/internals/backup-catalog.md describes the design.
  *
- * @example
- * const catalog = await Catalog.open(target, { writer: { clusterId, random } });
- * const previous = await catalog.latest();
- * const point = catalog.newPoint(capture);
- * if (previous === undefined) await catalog.addFull(point, capture.streamFull());
- * else await catalog.addIncrement(point, previous, capture.streamChanges(previous.positions));
+ * A writer finds the end of the chain with `latest`. It then calls `newPoint` for each captured state, and stores the
+ * point with `addIncrement`, `addFull` or both.
  */
 export class Catalog {
   readonly #target: BackupTarget;
