@@ -30,7 +30,10 @@ function compareObjects(a: BackupObject, b: BackupObject): number {
   return a.point.sequence - b.point.sequence || Number(isFull(a)) - Number(isFull(b));
 }
 
-/** Derives from the names of backups which points can be restored, and which backups have expired. It does no I/O. */
+/**
+ * Derives from the names of backups which points can be restored, and which backups have expired. It does no I/O. A
+ * point is restorable if incremental backups link it to a full backup. Chains branch if a deposed leader keeps writing.
+ */
 export class PointIndex {
   readonly #objects: BackupObject[] = [];
   readonly #restorable = new Map<string, Entry>();
@@ -55,7 +58,7 @@ export class PointIndex {
     return this.#newestFull;
   }
 
-  /** Returns the index that replaces this one. It takes constant time if the object sorts last, as most do. */
+  /** Returns this index, modified, if the object sorts last, as most do. Otherwise it builds a new one. */
   add(object: BackupObject): PointIndex {
     const last = this.#objects.at(-1);
     if (last !== undefined && compareObjects(last, object) >= 0)
@@ -74,6 +77,7 @@ export class PointIndex {
 
   /** Returns the incremental backups that have lost an earlier part of their chain. */
   orphans(): BackupObject[] {
+    // The full backup before a provisional one may never have been completed, in which case nothing was lost.
     return this.#objects.filter(({ point, isProvisional }) => !isProvisional && !this.isRestorable(point.id));
   }
 

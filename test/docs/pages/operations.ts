@@ -128,6 +128,15 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
   'docs/how-to/operate/undo-deletion.md': testUndoDeletion,
   'docs/how-to/operate/replace-node.md': testReplaceNode,
 
+  async 'docs/how-to/operate/events.md'(sandbox, takeSnippet) {
+    const machine = await sandbox.addMachine();
+    await machine.start('eraft serve');
+    await machine.run('eraft put tmp/1 a && eraft delete --prefix tmp/ --yes');
+    // Events are written in the background.
+    await machine.run(`until ${takeSnippet('range-deletion')} | grep tmp/; do :; done`, /range-deletion/);
+    await machine.run(takeSnippet('flush'), /no events/);
+  },
+
   async 'docs/how-to/operate/add-remove-nodes.md'(sandbox, takeSnippet) {
     const cluster = await OperatedCluster.deploy(sandbox);
     await cluster.workstation.run('eraft shard split m');

@@ -112,11 +112,12 @@ export class RangeRestore {
 
   /** Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed. */
   async #write({ key, saved, live }: Pair): Promise<boolean> {
+    // A key that exists although the scan omitted it is a lock or is new, so the write would be refused.
     if (this.#options.dryRun) return live !== undefined || !(await this.#cluster.has(key));
     const condition = { key, revision: live?.revision ?? 0 };
     if (saved === undefined) {
       const result = await this.#cluster.transact([{ delete: key }], { when: [condition] });
-      return result.ok || result.failed[0]?.current === undefined;
+      return result.ok || result.failed[0]?.current === undefined; // A key that is already gone counts as deleted.
     }
     const { value, deadlineMs } = saved;
     const ttlMs = deadlineMs === undefined ? undefined : Math.max(1, Math.ceil(deadlineMs - this.#options.nowMs()));

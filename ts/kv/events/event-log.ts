@@ -146,9 +146,11 @@ function eventsInPage(page: Uint8Array): NumberedEvent[] {
   const events: NumberedEvent[] = [];
   while (entries.next()) {
     const event = eventFromRow(entries.copyValue());
+    // The row's revision field holds the id of the event.
     if (event !== undefined) events.push({ ...event, id: entries.revision });
   }
   events.sort((a, b) => b.id - a.id);
+  // A retried write may be recorded twice, so keep its oldest event. A coalesced event also covers other writes.
   const firstIds = new Map(events.map(({ writeId, id }) => [writeId, id]));
   return events.filter(
     ({ writeId, id, count }) => writeId === undefined || count !== undefined || firstIds.get(writeId) === id,
