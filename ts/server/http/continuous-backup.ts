@@ -5,15 +5,19 @@ import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
+const ENABLE_PARAMETERS = ['target', 'fullEveryMs', 'retentionMs'];
+
 export async function backupStatus({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const timeoutMs = requestTimeoutMs(new Query(request.query, ['timeout']));
   return jsonResponse(200, await cluster.backupStatus({ timeoutMs, signal }));
 }
 
 export async function changeBackup({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
-  const query = new Query(request.query, ['op', 'target', 'fullEveryMs', 'retentionMs', 'timeout']);
+  const query = new Query(request.query, ['op', ...ENABLE_PARAMETERS, 'timeout']);
   const op = query.text('op');
   if (op !== 'enable' && op !== 'disable') throw badRequest('op must be enable or disable');
+  const given = ENABLE_PARAMETERS.find((name) => query.text(name) !== undefined);
+  if (op === 'disable' && given !== undefined) throw badRequest(`parameter ${given} is allowed only with op=enable`);
   await cluster.setBackup(op === 'enable' ? parseOptions(query) : null, { timeoutMs: requestTimeoutMs(query), signal });
   return jsonResponse(200, { ok: true });
 }
