@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { setTimeout } from 'node:timers/promises';
 import { Store } from '../../ts/index.js';
 import { withTempDir } from '../support/directories.js';
+import { eventually } from '../support/eventually.js';
 
 async function waitForNewPoint({ cluster }: Store): Promise<void> {
   const nowMs = Date.now();
-  while (((await cluster.backupStatus())?.newestPointMs ?? 0) <= nowMs) await setTimeout(20);
+  await eventually(async () => assert.ok(((await cluster.backupStatus())?.newestPointMs ?? 0) > nowMs));
 }
 
 for (const thread of ['caller', 'worker'] as const) {

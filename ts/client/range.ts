@@ -5,13 +5,7 @@ import type { KeyRange } from './key-value.js';
 import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './size-errors.js';
 
-export interface RangeOptions {
-  readonly prefix?: Bytes;
-  readonly gte?: Bytes;
-  readonly gt?: Bytes;
-  readonly lt?: Bytes;
-  readonly lte?: Bytes;
-}
+export type RangeOptions = Readonly<KeyRange>;
 
 export interface Range {
   /** The inclusive lower bound. Empty if unbounded. */

@@ -3,6 +3,7 @@ import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '..
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
+import { createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
@@ -67,9 +68,8 @@ function applyWrite(old: StoredEntry | undefined, command: Command): StoredEntry
   if (command.kind === COMMAND.delete) return undefined;
   const isPut = command.kind === COMMAND.put;
   const value = copyBytes(isPut ? command.value : String(incremented(old, command)));
-  const entry = { key: retain(command.key), value, revision: 0 };
   const ttlMs = (replacesEntry(command) ? undefined : old?.ttlMs) ?? (isPut ? command.number : 0);
-  return ttlMs === 0 ? entry : { ...entry, ttlMs };
+  return createEntry(retain(command.key), value, /* revision */ 0, ttlMs || undefined);
 }
 
 /** Follows `increment` in native/core/src/store/apply/operations.rs. */
