@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
+import { pollUntil } from '../support/certificates.js';
 import { withTempDir } from '../support/directories.js';
-import { eventually } from '../support/eventually.js';
 
 async function waitForNewPoint({ cluster }: Store): Promise<void> {
   const nowMs = Date.now();
-  await eventually(async () => assert.ok(((await cluster.backupStatus())?.newestPointMs ?? 0) > nowMs));
+  await pollUntil(async () => ((await cluster.backupStatus())?.newestPointMs ?? 0) > nowMs);
 }
 
 for (const thread of ['caller', 'worker'] as const) {

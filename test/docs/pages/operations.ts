@@ -133,7 +133,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine.start('eraft serve');
     await machine.run('eraft put tmp/1 a && eraft delete --prefix tmp/ --yes');
     // Events are written in the background.
-    await machine.run(`until ${takeSnippet('range-deletion')} | grep tmp/; do :; done`, /range-deletion/);
+    await machine.retryUntil(takeSnippet('range-deletion'), /range-deletion.*tmp\//);
     await machine.run(takeSnippet('flush'), /no events/);
   },
 
