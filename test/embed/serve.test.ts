@@ -27,11 +27,11 @@ storeTest(
     assert.equal((await run('get', 'k')).stdout, 'v');
     assert.equal(JSON.parse((await run('status', '--json')).stdout).nodes[0].address, address);
     assert.equal((await run('backup', join(dir, 'copy'))).code, 0);
-    const { commitIndex } = await store.metrics();
-    assert.match(
-      await (await fetch(`http://${address}/metrics`)).text(),
-      new RegExp(`commit_index\\S* ${commitIndex}\n`),
-    );
+    // The event log records the backup in the background, which advances the commit index.
+    const before = await store.metrics();
+    const exposition = await (await fetch(`http://${address}/metrics`)).text();
+    const commitIndex = Number(/^eraft_commit_index\S* (\d+)$/m.exec(exposition)?.[1]);
+    assert.ok(before.commitIndex <= commitIndex && commitIndex <= (await store.metrics()).commitIndex);
     await store.close();
     await assert.rejects(fetch(`http://${address}/health`));
     await assert.rejects(store.serve(ANY_PORT), { code: 'ERAFT_CLOSED' });

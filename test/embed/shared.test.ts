@@ -60,7 +60,8 @@ storeTest('an IPC client supports the same calls as the owner', async (open) => 
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
   // null is a cache miss: only the owner can read synchronously.
   assert.equal(ipcClient.getCached('large'), null);
-  assert.equal((await ipcClient.metrics()).commitIndex, (await owner.metrics()).commitIndex);
+  const [before, metrics, after] = [await owner.metrics(), await ipcClient.metrics(), await owner.metrics()];
+  assert.ok(before.commitIndex <= metrics.commitIndex && metrics.commitIndex <= after.commitIndex);
   assert.ok((await buffer(ipcClient.backup())).length > value.length);
   assert.equal((await ipcClient.compact()).length, 1);
 });
