@@ -110,6 +110,7 @@ export class EntryCodec<K, V> {
 
   /** The result may share memory with `bytes`. @throws ERAFT_DECODE_FAILED */
   decodeValue(bytes: OwnedBytes, storedKey: Bytes): V {
+    if (this.#values === (BYTES_CODEC as unknown)) return bytes as V;
     try {
       return this.#values.decode(bytes);
     } catch (cause) {
@@ -144,17 +145,19 @@ export class EntryCodec<K, V> {
 export const RAW_ENTRIES: EntryCodec<OwnedBytes, OwnedBytes> = new EntryCodec(BYTES_CODEC, BYTES_CODEC);
 
 function encode(codec: Codec<unknown>, argument: unknown, name: string): Bytes {
+  if (codec !== BYTES_CODEC) return runEncoder(codec, argument, name);
+  assertBytes(argument, name);
+  return argument;
+}
+
+function runEncoder(codec: Codec<unknown>, argument: unknown, name: string): Bytes {
   try {
-    if (codec !== BYTES_CODEC) {
-      const encoded = codec.encode(argument);
-      assertBytes(encoded, 'its encoded form');
-      return retain(encoded); // A codec may reuse its buffer for the next argument of the same call.
-    }
+    const encoded = codec.encode(argument);
+    assertBytes(encoded, 'its encoded form');
+    return retain(encoded); // A codec may reuse its buffer for the next argument of the same call.
   } catch (cause) {
     throw new TypeError(`invalid ${name}: ${describeCause(cause)}`, { cause });
   }
-  assertBytes(argument, name);
-  return argument;
 }
 
 function decodeFailed(subject: string, storedKey: Bytes, cause: unknown): EraftError {

@@ -46,7 +46,7 @@ export function validateOptionNames(method: string, options: object | undefined,
 
 /** @throws TypeError if `options` has a field that the write method does not accept. */
 export function validateWriteOptions(method: keyof typeof WRITE_OPTION_NAMES, options: object | undefined): void {
-  validateOptionNames(method, options, WRITE_OPTION_NAMES[method]);
+  if (options !== undefined) validateOptionNames(method, options, WRITE_OPTION_NAMES[method]);
 }
 
 /** Returns the validated `ttlMs` option, or 0 if it is absent. */
@@ -104,12 +104,15 @@ export interface ReadMode {
   readonly minRevision: number;
 }
 
+const DEFAULT_READ_MODE: ReadMode = { consistency: CONSISTENCY.linearizable, minRevision: 0 };
+
 export function resolveReadMode(options: ReadOptions | undefined): ReadMode {
-  const consistency = options?.consistency ?? 'linearizable';
+  if (options === undefined) return DEFAULT_READ_MODE;
+  const consistency = options.consistency ?? 'linearizable';
   if (!Object.hasOwn(CONSISTENCY, consistency)) {
     throw new TypeError(`consistency must be 'linearizable' or 'stale', got ${String(consistency)}`);
   }
-  const minRevision = options?.minRevision ?? 0;
+  const minRevision = options.minRevision ?? 0;
   validateInteger(minRevision, 'minRevision', /* min */ 0);
   return { consistency: CONSISTENCY[consistency], minRevision };
 }

@@ -209,7 +209,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     keys: readonly Bytes[],
     options: ReadOptions | undefined,
   ): void {
-    validateOptionNames('a read', options, READ_OPTION_NAMES);
+    if (options !== undefined) validateOptionNames('a read', options, READ_OPTION_NAMES);
     const signal = this.#getSignalOrThrowIfAborted(options);
     const mode = resolveReadMode(options);
     const deadline = this.#assertOpenAndGetDeadline(options);
@@ -421,6 +421,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   #getSignalOrThrowIfAborted(options: CallOptions | undefined): AbortSignal | undefined {
+    if (options === undefined) return undefined;
     assertOptionsObject(options);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');

@@ -52,13 +52,16 @@ export class ByteBuffer {
 
 /** Returns the number of bytes written. `target` must have space for them. */
 function writeUtf8(target: Buffer, offset: number, text: string): number {
-  if (text.length >= SHORT_TEXT_LENGTH) return target.write(text, offset);
-  for (let i = 0; i < text.length; i++) {
+  const { length } = text;
+  if (length >= SHORT_TEXT_LENGTH) return target.write(text, offset);
+  // Copy the text as ASCII, and write it again if it was not. A branch inside the loop would be slower.
+  let allBits = 0;
+  for (let i = 0; i < length; i++) {
     const unit = text.charCodeAt(i);
-    if (unit > 0x7f) return target.write(text, offset);
+    allBits |= unit;
     target[offset + i] = unit;
   }
-  return text.length;
+  return allBits > 0x7f ? target.write(text, offset) : length;
 }
 
 /** A growable buffer of 32-bit words, which are copied out as little-endian bytes. */

@@ -153,7 +153,7 @@ export function writeI64(view: DataView, position: number, value: number): void 
 
 /** Copies `length` bytes into a plain Uint8Array that owns its memory, even if `bytes` is a Buffer. */
 export function copySlice(bytes: Uint8Array, start: number, length: number): OwnedBytes {
-  const copy = new Uint8Array(length);
-  if (length > 0) copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length));
-  return copy;
+  if (length === 0) return new Uint8Array(0);
+  // The copying constructor does not zero the new buffer first.
+  return new Uint8Array(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length));
 }
