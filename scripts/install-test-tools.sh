@@ -59,7 +59,7 @@ has redis-server || ln -sf "$(command -v redis-check-rdb)" "$programs/redis-serv
 # The tests run Schemathesis and the Python examples with `eraft-python`, which has their packages.
 venv="$(dirname "$programs")/python"
 if ! cmp -s "$requirements" "$venv/requirements.txt" || ! eraft-python -c '' 2>/dev/null; then
-  echo "Installing Schemathesis and redis-py into $venv"
+  echo "Installing the Python packages into $venv"
   python3 -m venv "$venv"
   "$venv/bin/python" -m pip install --quiet --disable-pip-version-check --requirement "$requirements"
   printf '#!/bin/sh\nexec "%s" "$@"\n' "$venv/bin/python" >"$programs/eraft-python"
