@@ -1,9 +1,10 @@
-// Commands on individual keys. Most go through the Raft log to the command interpreter in native/redis/src, so
-// this file only defines which of their arguments are keys. Simple reads and a plain SET bypass the interpreter and use
+// Commands on individual keys. Most go through the Raft log to the command interpreter in native/redis/src, and
+// are defined by the table in ts/proto/redis-commands.ts. Simple reads and a plain SET bypass the interpreter and use
 // eraft's own client API.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
+import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
 import { argAt, type Command, type Commands } from './command.js';
 import {
   array,
@@ -31,39 +32,33 @@ const REPLY_BYTES_MAX = 64 * MiB;
 const DELETION_BYTES_MAX = 750_000;
 
 const firstArg = (args: Args): Args => args.slice(1, 2);
-const firstTwoArgs = (args: Args): Args => args.slice(1, 3);
 const allArgs = (args: Args): Args => args.slice(1);
-const keysOfPairs = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
 
 /**
- * Defines a command that goes through the Raft log. `arity` counts the command name, and a negative arity is a minimum,
- * as in Redis. The command's `ordering` lets it run concurrently only with other writes of its connection's pipeline,
- * and `replicated` builds the form that is sent to the interpreter.
+ * Defines a command that goes through the Raft log, even if it only reads. Its `ordering` lets it run concurrently only
+ * with other writes of its connection's pipeline, and `replicated` builds the form that is sent to the interpreter.
  */
-function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
+export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKeys }: RedisCommandSpec): Command {
+  const needs = (right: 'read' | 'write', keys: Args) => keys.map((key) => keyPermission(right, key));
   return {
     arity,
     ordering: 'write',
-    permissions: (args) => keysOf(args).map((key) => keyPermission(right, key)),
-    replicated: (_, args) => ({ args, keys: keysOf(args) }),
+    isLogRead: !isWrite,
+    mayRetry: hasUndeclaredKeys === true,
+    permissions:
+      keys === writtenKeys || !isWrite
+        ? (args) => needs(isWrite ? 'write' : 'read', keys(args))
+        : (args) => [...needs('read', keys(args)), ...needs('write', writtenKeys(args))],
+    replicated: ({ caller }, args) => ({ args, keys: keys(args), aclScope: hasUndeclaredKeys && caller?.aclScope }),
   };
 }
-
-/**
- * A read that goes through the Raft log to the interpreter. TTLs, for example, are measured by a clock that is stored
- * in the log, which only the state machine can read.
- */
-const replicatedReadCommand = (arity: number): Command => ({
-  ...writeCommand(arity, firstArg, 'read'),
-  isLogRead: true,
-});
 
 /**
  * Defines a read that this node serves with `run`. It goes through the Raft log only inside MULTI, or if one of its
  * keys is under WATCH.
  */
 function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
-  return { ...writeCommand(arity, allArgs, 'read'), ordering: 'read', run };
+  return { ...logCommand(REDIS_COMMANDS.mget), arity, isLogRead: false, ordering: 'read', run };
 }
 
 function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
@@ -172,43 +167,14 @@ async function del(session: Session, args: Args): Promise<Reply> {
 }
 
 export const keyCommands = (store: RedisStore): Commands => ({
+  ...Object.fromEntries(Object.entries(REDIS_COMMANDS).map(([name, spec]) => [name, logCommand(spec)])),
   get: { ...singleKeyReadCommand(valueReply), runAsWrite: (session, args) => getThroughLog(store, session, args) },
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
   type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
   mget: readCommand(-2, mget),
   exists: readCommand(-2, exists),
   touch: readCommand(-2, exists),
-  getrange: replicatedReadCommand(4),
-  substr: replicatedReadCommand(4),
-  ttl: replicatedReadCommand(2),
-  pttl: replicatedReadCommand(2),
-  expiretime: replicatedReadCommand(2),
-  pexpiretime: replicatedReadCommand(2),
-  set: { ...writeCommand(-3), run: (session, args) => set(store, session, args) },
-  setnx: writeCommand(3),
-  setex: writeCommand(4),
-  psetex: writeCommand(4),
-  getset: writeCommand(3),
-  getdel: writeCommand(2),
-  getex: writeCommand(-2),
-  mset: writeCommand(-3, keysOfPairs),
-  msetnx: writeCommand(-3, keysOfPairs),
-  append: writeCommand(3),
-  setrange: writeCommand(4),
-  incr: writeCommand(2),
-  decr: writeCommand(2),
-  incrby: writeCommand(3),
-  decrby: writeCommand(3),
-  incrbyfloat: writeCommand(3),
-  del: { ...writeCommand(-2, allArgs), run: del },
-  unlink: { ...writeCommand(-2, allArgs), run: del },
-  delex: writeCommand(-2),
-  rename: writeCommand(3, firstTwoArgs),
-  renamenx: writeCommand(3, firstTwoArgs),
-  copy: writeCommand(-3, firstTwoArgs),
-  expire: writeCommand(-3),
-  pexpire: writeCommand(-3),
-  expireat: writeCommand(-3),
-  pexpireat: writeCommand(-3),
-  persist: writeCommand(2),
+  set: { ...logCommand(REDIS_COMMANDS.set), run: (session, args) => set(store, session, args) },
+  del: { ...logCommand(REDIS_COMMANDS.del), run: del },
+  unlink: { ...logCommand(REDIS_COMMANDS.unlink), run: del },
 });
