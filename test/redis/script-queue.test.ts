@@ -4,8 +4,9 @@ import { test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
+import type { Execution } from '../../ts/client/redis/request.js';
 import { FairShare, SCRIPT_WORK_MAX } from '../../ts/kv/auth/quota.js';
-import { type Execution, ScriptQueues } from '../../ts/server/redis/script-queue.js';
+import { ScriptQueues } from '../../ts/server/redis/script-queue.js';
 import { scriptCommands } from '../../ts/server/redis/scripts.js';
 
 interface Result {

@@ -106,6 +106,11 @@ export const ERRORS = {
    * codec's exception.
    */
   ERAFT_DECODE_FAILED: { wire: 92, retryable: false, outcome: 'not-applied' },
+  /**
+   * A command that was sent with `redis` failed. The message is the Redis error. The outcome is unknown only for a
+   * script, which keeps the writes that it made before its error.
+   */
+  ERAFT_REDIS: { wire: 94, retryable: false, outcome: 'varies' },
   /** The result would be too large, such as a number beyond 2^53 or an appended value over the size limit. */
   ERAFT_OUT_OF_RANGE: { wire: 27, retryable: false, outcome: 'not-applied' },
   /**

@@ -32,6 +32,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_BAD_REQUEST: 'correct the request as the error message describes',
   ERAFT_NOT_A_NUMBER: 'store a number under the key first, or use another key',
   ERAFT_OUT_OF_RANGE: 'use smaller numbers or values',
+  ERAFT_REDIS: 'Check the command and its arguments against docs/reference/redis-commands.md.',
   ERAFT_VERSION: 'install the version named in the error message, or upgrade the older of client and server',
   ERAFT_WRONG_CLUSTER:
     'correct the endpoints or the peer list. If the cluster was replaced, create a new client. After a restore, make sure that every node was restored from the same backup',

@@ -13,7 +13,7 @@ import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';
 import type { ClientTransport, TransportLimits } from './client-transport.js';
 import { RAW_ENTRIES } from './entry-codec.js';
-import type { CallOptions, Encoding } from './key-value.js';
+import type { CallOptions, Encoding, RedisOptions, RedisReply, RedisWord } from './key-value.js';
 import { LockClient } from './lock.js';
 import { InflightLimiter, type Lane, PipelinePool } from './pipeline.js';
 import { CachedReads, type ReadCached } from './reads/cached-reads.js';
@@ -21,6 +21,8 @@ import { CrossShardReads } from './reads/cross-shard-reads.js';
 import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
 import { ReadRouter } from './reads/router.js';
 import { Scanner } from './reads/scan.js';
+import { RedisCommands } from './redis/commands.js';
+import { RedisRequests } from './redis/requests.js';
 import { ClientShardMap, type Shard } from './shard-map.js';
 import { SingleRequests } from './single-request.js';
 import { TransactionBackend } from './transaction/backend.js';
@@ -108,6 +110,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
    */
   readonly users: Users;
   readonly #admin: AdminRequests;
+  readonly #redis: RedisCommands;
   readonly #extension: ClientExtension;
 
   /** @internal */
@@ -118,11 +121,35 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
     this.#extension = extension;
     this.cluster = new ClusterAdmin(admin);
     this.users = new UserAdmin(admin, options.random);
+    this.#redis = new RedisCommands(extension.redis, this.users, extension.timeoutMs);
   }
 
   /** @internal */
   static extensionOf(client: KeyValueClient): ClientExtension {
     return client.#extension;
+  }
+
+  /**
+   * Executes one Redis data command or `EVAL`, exactly once even if it has to be retried. This gives access to hashes,
+   * lists, sets, sorted sets and streams, and needs no Redis listener.
+   *
+   * Calls of `redis` that name the same key take effect in call order. Await a call before you use its keys with
+   * another method. Blocking commands return `null` instead of waiting. Keys are in database 0 and have no namespace,
+   * so the handles that `namespace` and `as` return lack this method. A command may have 2 MiB, and its reply 3 MiB.
+   *
+   * @param words - The command's name and arguments. To pass options, put them into an array.
+   * @returns The reply in its RESP2 shape. Strings are decoded as UTF-8, unless the option `bytes` is set.
+   * @throws {@link EraftError} `ERAFT_WRONG_TYPE` if a key holds another type, `ERAFT_FORBIDDEN` if the user may not
+   *   access a key, and `ERAFT_REDIS` for any other error reply or for a command that needs a Redis connection, such as
+   *   `MULTI`, `SUBSCRIBE` or `EVALSHA`.
+   * @example
+   * await client.redis('ZADD', 'scores', 42, 'ada');
+   * const best = await client.redis('ZRANGE', 'scores', 0, 9, 'REV'); // ['ada']
+   * const image = await client.redis(['HGET', 'images', 'logo'], { bytes: true, timeoutMs: 1_000 });
+   */
+  async redis(...words: RedisWord[] | [words: readonly RedisWord[], options?: RedisOptions]): Promise<RedisReply> {
+    const [first, options] = words;
+    return await (Array.isArray(first) ? this.#redis.run(first, options as RedisOptions) : this.#redis.run(words));
   }
 
   /**
@@ -216,6 +243,7 @@ function createComponents(options: KeyValueClientOptions) {
   const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
   const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
   const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
+  const redis = new RedisRequests({ writes, shardMap, lifecycle, turn, timeoutMs }, clock, secretRandom);
 
   const flush = (): void => {
     writes.flush();
@@ -246,6 +274,6 @@ function createComponents(options: KeyValueClientOptions) {
       traceSource,
     },
     admin,
-    extension: { writes, shardMap, poller, locks, lifecycle, turn, clock, timeoutMs },
+    extension: { redis, writes, shardMap, poller, locks, lifecycle, turn, clock, timeoutMs },
   };
 }

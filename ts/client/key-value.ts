@@ -796,3 +796,18 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    */
   close(options?: { timeoutMs?: number | undefined }): Promise<void>;
 }
+
+/** The name or an argument of a Redis command. Strings are sent as UTF-8, and numbers in decimal. */
+export type RedisWord = string | number | bigint | Uint8Array;
+
+/**
+ * The reply to a Redis command. An integer is a `bigint` only if it is not a safe integer. An `Error` occurs only inside
+ * an array that a script returns.
+ */
+export type RedisReply = string | Uint8Array | number | bigint | null | Error | RedisReply[];
+
+/** The options of a Redis command. */
+export interface RedisOptions extends CallOptions {
+  /** Whether stored strings are returned as bytes instead of being decoded as UTF-8. Default: false. */
+  readonly bytes?: boolean | undefined;
+}

@@ -58,6 +58,8 @@ export const COMMAND_FLAG = {
   previous: 1,
   fromEnd: 2,
   returnResult: 2,
+  follower: 1,
+  preamble: 2,
   resp3: 4,
   ifUnchanged: 8,
   aclScoped: 16,

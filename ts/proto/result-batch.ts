@@ -1,6 +1,6 @@
 // Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
 
-import type { OwnedBytes } from '../base/bytes.js';
+import { type OwnedBytes, toLatin1 } from '../base/bytes.js';
 import { FRAME, frameBody } from './frame.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table-reader.js';
@@ -22,6 +22,8 @@ export const BATCH_STATUS = {
 export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, retryLater: 4 } as const;
 
 const RESULT_BYTES = 24;
+/** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
+const COPIED_SLICE_MAX = 12;
 const PRESENT = 1;
 const IS_CONDITION = 2;
 const VALUE_OMITTED = 4;
@@ -49,6 +51,8 @@ export class ResultReader {
   #nextIndex = 0;
   #resultOffset = 0;
   #dataOffset: number;
+  /** The whole batch as a Latin-1 string, once `latin1Value` has needed it. */
+  #text: string | undefined;
 
   /** @throws ERAFT_BAD_REQUEST */
   constructor(body: Uint8Array) {
@@ -155,6 +159,17 @@ export class ResultReader {
   operationResult(index: number): number | undefined {
     if (this.isValueOmitted || 8 * (index + 1) > this.valueBytes) return undefined;
     return readI64(this.#table.bytes, this.#dataOffset + 8 * index);
+  }
+
+  /** Like `copyValue`, as a string with one character per byte. */
+  latin1Value(): string {
+    const { bytes } = this.#table;
+    const end = this.#dataOffset + (this.isValueOmitted ? 0 : this.valueBytes);
+    if (this.valueBytes > COPIED_SLICE_MAX || bytes.length > 64 * this.count)
+      return toLatin1(bytes.subarray(this.#dataOffset, end));
+    // For many tiny values, one conversion of the batch is much cheaper than one for each.
+    this.#text ??= toLatin1(bytes);
+    return this.#text.slice(this.#dataOffset, end);
   }
 
   /** Returns a copy of the entry's value, which is empty if the value was omitted. */

@@ -6,6 +6,7 @@ use crate::parse_number;
 /// The limits of the store behind `KeyAccess`, which asserts that its own are the same.
 pub const KEY_BYTES_MAX: usize = 4 * 1024;
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
+pub const SCRIPT_BYTES_MAX: usize = 512 * 1024;
 
 pub(super) const SYNTAX_ERROR: &str = "syntax error";
 /// Exceeds the length of every command name and option name, so a truncated argument never equals a
@@ -55,8 +56,7 @@ impl SizeLimit {
     const STRING: SizeLimit = size_limit!("string", 1048576, equals VALUE_BYTES_MAX);
     pub(super) const CHANNEL: SizeLimit = size_limit!("channel", 4096, equals KEY_BYTES_MAX);
     pub(super) const MESSAGE: SizeLimit = size_limit!("message", 1048576, equals VALUE_BYTES_MAX);
-    /// Kept small because every execution writes the source to the Raft log.
-    pub(super) const SCRIPT: SizeLimit = size_limit!("script", 65536);
+    pub(super) const SCRIPT: SizeLimit = size_limit!("script", 524288, equals SCRIPT_BYTES_MAX);
 
     pub(super) fn validate(&self, bytes: usize) -> RedisResult<()> {
         match bytes <= self.bytes_max {

@@ -22,15 +22,17 @@ mod reply;
 mod request;
 mod run;
 mod script;
+mod stored_script;
 mod strings;
 
-pub use arguments::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use arguments::{KEY_BYTES_MAX, SCRIPT_BYTES_MAX, VALUE_BYTES_MAX};
 use error::command_error;
 pub use error::{BUDGET_EXCEEDED, RedisError, RedisResult};
 pub use number::parse_number;
 pub use reply::Reply;
 pub use request::{Entry, Event, KeyAccess, Request};
 pub use run::run;
+pub use stored_script::{ScriptDigest, StoredScript, script_digest};
 
 /// The private decoders that `native/fuzz` tests.
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The entry point for commands from clients, which include some that a script cannot call.
 
 use super::arguments::lowercase_name;
-use super::{RedisError, Reply, Request, commands, script};
+use super::{RedisError, RedisResult, Reply, Request, commands, script};
 
 /// Executes a command from a client. `Err` means that the whole request must be rolled back,
 /// and holds the error message.
@@ -11,6 +11,7 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
             script::eval(
                 request,
                 source,
+                /* digest */ None,
                 key_count,
                 script_args,
                 /* is_read_only */ false,
@@ -20,6 +21,7 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
             script::eval(
                 request,
                 source,
+                /* digest */ None,
                 key_count,
                 script_args,
                 /* is_read_only */ true,
@@ -30,6 +32,10 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
         ("watch", [key]) => request.watch_token(key).map(Reply::Bulk),
         (name, _) => commands::dispatch(request, name, args),
     };
+    into_reply(result)
+}
+
+pub(super) fn into_reply(result: RedisResult) -> Result<Reply, &'static str> {
     match result {
         Ok(reply) => Ok(reply),
         Err(RedisError::Error(text)) => Ok(Reply::Error(text.into())),

@@ -23,9 +23,11 @@ const SHEBANG_FLAGS: [&str; 6] = [
     "allow-cross-slot-keys",
 ];
 
+/// `digest` is set for a stored script, whose compilation is not charged here.
 pub(super) fn eval(
     request: &mut Request<'_>,
     source: &[u8],
+    digest: Option<&[u8; 32]>,
     key_count: &[u8],
     keys_and_args: &[&[u8]],
     is_read_only: bool,
@@ -36,7 +38,11 @@ pub(super) fn eval(
     let Some((key_names, args)) = keys_and_args.split_at_checked(key_count) else {
         return command_error("Number of keys can't be greater than number of args");
     };
-    let (code, no_writes) = strip_shebang(request, source)?;
+    let (code, no_writes) = strip_shebang(source)?;
+    let shebang = &source[..source.len() - code.len()];
+    request
+        .keys
+        .charge(lua::startup_cost(digest.map_or(source, |_| shebang)))?;
     let mut script = Script {
         request,
         source,
@@ -45,22 +51,22 @@ pub(super) fn eval(
         resp3: false,
         reply: Reply::Null,
     };
-    lua::run(code, &mut script)?;
+    lua::run(code, digest, &mut script)?;
     Ok(script.reply)
 }
 
 /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The source is
 /// not stored here, but by the node that received the command.
 pub(super) fn script_load(request: &mut Request<'_>, source: &[u8]) -> RedisResult {
-    lua::check_compiles(strip_shebang(request, source)?.0, request)?;
+    request.keys.charge(lua::startup_cost(source))?;
+    lua::check_compiles(strip_shebang(source)?.0, /* digest */ None, request)?;
     Ok(Reply::Bulk(lua::sha1(source).into()))
 }
 
 /// Validates the script's size and shebang line. Returns the code after the shebang, and
 /// whether the `no-writes` flag is set.
-fn strip_shebang<'s>(request: &mut Request<'_>, source: &'s [u8]) -> RedisResult<(&'s [u8], bool)> {
+pub(super) fn strip_shebang(source: &[u8]) -> RedisResult<(&[u8], bool)> {
     SizeLimit::SCRIPT.validate(source.len())?;
-    request.keys.charge(lua::startup_cost(source))?;
     if !source.starts_with(b"#!") {
         return Ok((source, false));
     }
@@ -132,6 +138,7 @@ impl ScriptHost for Script<'_, '_> {
             (b"setresp", _) => return lua::script_error("RESP version must be 2 or 3."),
             (b"return", [value]) => self.reply = self.lua_to_reply(value)?,
             (b"fail", [Value::Text(message)]) => {
+                self.charge(self.source.len())?;
                 let suffix = format!(" script: {}", lua::sha1(self.source));
                 self.reply = Reply::Error([message, suffix.as_bytes()].concat());
             }

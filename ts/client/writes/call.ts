@@ -73,6 +73,11 @@ export class WriteCall extends Call {
     return !this.isSettled || this.location?.mayStillApply === true;
   }
 
+  /** Returns the value with which to settle a waiting write that must no longer be sent. */
+  resultIfObsolete(): unknown {
+    return undefined;
+  }
+
   withdraw(): Outcome {
     const outcome = this.location?.withdraw(this) ?? 'not-applied';
     // A deleteRange that has deleted keys in an earlier step is already partially applied.

@@ -227,6 +227,11 @@ export class WriteRouter {
   }
 
   readonly #tryRouteWaiting = (call: WriteCall, commands: readonly Command[]): boolean => {
+    const result = call.resultIfObsolete();
+    if (result !== undefined) {
+      this.#pending.resolve(call, result);
+      return true;
+    }
     call.extendDeadline(); // The pipeline does not know how the dependency queue has advanced.
     try {
       return this.#tryRoute(this.#locate(call, commands), /* isQueueHalfFull */ false);

@@ -10,6 +10,7 @@
 // data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
@@ -55,18 +56,20 @@ export type Permission =
    * Watches require `read`. `write` also lets a write return the previous values of its keys. `isStale` marks a read
    * that a node serves from its local state, without the leader.
    */
-  | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
+  | {
+      readonly right: 'read' | 'write';
+      readonly keys: KeyRange;
+      readonly isStale?: boolean;
+      /** The value of a `redis` command, which must start with the caller's own ACL scope. */
+      readonly redisRequest?: Uint8Array;
+    }
   /**
    * `observe` covers status, metrics, and the lists of members and shards. `admin` covers cluster changes, backups and
    * unknown request types.
    */
   | { readonly right: 'observe' | 'admin' };
 
-/**
- * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
- * them.
- */
-export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
+export type { AclScope };
 
 /** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
 export interface Identity {

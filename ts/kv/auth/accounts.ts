@@ -12,7 +12,8 @@
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { hashToken, prefixToBytes, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
+import { aclScopeOf, encodeLists } from '../../proto/redis-request.js';
+import { hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
 import {
   type AccessPolicy,
   ANONYMOUS_USER,
@@ -148,13 +149,15 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
 
 function createAccount(name: string, rights: Rights, clock: Clock): Account {
   const { admin, monitor, limits } = rights;
-  const write = rights.write.map(prefixToBytes);
-  // The accessible key prefixes. A writable prefix is also readable.
-  const aclScope = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+  const aclScope = aclScopeOf(rights);
+  const encodedScope = encodeLists([aclScope.read, aclScope.write]);
+  const hasOwnScope = (request: Uint8Array | undefined): boolean =>
+    request === undefined || encodedScope.equals(request.subarray(0, encodedScope.length));
   // A permission without keys is `observe` (status and metrics), which the `monitor` right grants, or `admin`.
   const permits = (permission: Permission): boolean =>
     'keys' in permission
-      ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys))
+      ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys)) &&
+        hasOwnScope(permission.redisRequest)
       : monitor && permission.right === 'observe';
   const quota = Object.keys(limits).length > 0 ? new Quota(name, limits, clock) : undefined;
   return {

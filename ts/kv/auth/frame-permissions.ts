@@ -2,7 +2,7 @@
 // authorized or rejected as a whole.
 import { compareBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
-import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest, rangeFromHex } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
@@ -11,7 +11,15 @@ import { decodeReadKeys, decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
-import { ADMIN, ALL_KEYS, asStaleReads, keyPermission, OBSERVE, type Permission } from './access-control.js';
+import {
+  ADMIN,
+  ALL_KEYS,
+  asStaleReads,
+  keyPermission,
+  OBSERVE,
+  type Permission,
+  SingleKeyRange,
+} from './access-control.js';
 
 const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
   new Set(names.map((name) => COMMAND[name]));
@@ -21,10 +29,10 @@ const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number>
  */
 const KEYLESS_COMMANDS = commandKindSet('register', 'transact');
 /**
- * The conditions of transactions, and `retainChanges`, which makes a shard record its changes for a watch. All of them
- * need read access to their key.
+ * The conditions of transactions, the declared keys of Redis requests, and `retainChanges`, which makes a shard record
+ * its changes for a watch. All of them need read access to their key.
  */
-const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
+const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'uses', 'retainChanges');
 const WRITE_COMMANDS = commandKindSet('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * A bit mask of the change kinds that concern stored keys (`touch` changes a key's expiry). A watch for only these
@@ -85,7 +93,20 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
   }
 }
 
-function commandPermission({ kind, key, value }: DecodedCommand): Permission {
+/**
+ * The state machine checks every access of a Redis request against the request's ACL scope, so that must be the user's.
+ * Only an administrator may set the request's time, which ends up in stream IDs.
+ */
+function redisPermission({ flags, key, value, number }: DecodedCommand): Permission {
+  if ((flags & COMMAND_FLAG.aclScoped) === 0 || number !== 0) return ADMIN;
+  // A request without keys is routed by the smallest key. A cross-shard request would lock that key.
+  const isKeyless = compareBytes(key, SMALLEST_KEY) === 0 && (flags & COMMAND_FLAG.crossShard) === 0;
+  return { right: 'read', keys: isKeyless ? { first: key, end: key } : new SingleKeyRange(key), redisRequest: value };
+}
+
+function commandPermission(command: DecodedCommand): Permission {
+  const { kind, key, value } = command;
+  if (kind === COMMAND.redis) return redisPermission(command);
   if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
   if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
   // The `value` of these two commands is the end of their range.

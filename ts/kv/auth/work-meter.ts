@@ -1,28 +1,46 @@
 // Charges range deletions and appends to a user's quota. Their work is known only from their results. Range
 // conditions are charged in advance, for one key more than they expect. One that fails across shards may scan that
 // many in each of its gaps (kv/txn/lock-plan.ts), which is not charged.
+//
+// Redis requests are charged to the user's fair share too. Each frame with such requests is charged an estimate until
+// its results arrive, which limits the frames that a user has in flight.
 import { toLatin1 } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import { NumberMap } from '../../base/number-map.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
+import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeBatchRanges } from '../../proto/txn.js';
 import type { Caller } from './access-control.js';
-import { KEY_WORK } from './quota.js';
+import { KEY_WORK, SCRIPT_WORK_MAX } from './quota.js';
 
-const METERED_KINDS = [COMMAND.deleteRange, COMMAND.append];
+const METERED_KINDS = [COMMAND.deleteRange, COMMAND.append, COMMAND.redis];
+const REDIS_KINDS = [COMMAND.redis];
+const REDIS_FRAME_WORK = SCRIPT_WORK_MAX / 8;
 
 /** Matches the write frames of one connection with their responses. */
 export class WorkMeter {
   readonly #caller: Caller;
   /** For each request in flight that has metered commands, the result of `meteredKindsOf`. */
   readonly #pending = new NumberMap<readonly (number | undefined)[]>();
+  #redisFrameCount = 0;
 
   constructor(caller: Caller) {
     this.#caller = caller;
+  }
+
+  /** Returns ERAFT_OVERLOADED for an authorized frame with Redis requests, while its user is ahead of the fair share. */
+  checkFairShare(frame: Uint8Array): EraftError | undefined {
+    if (frame[0] !== FRAME.write || !this.#caller.fairShare?.workDelayMs) return undefined;
+    if (!hasCommandKind(frameBody(frame), REDIS_KINDS)) return undefined;
+    return new EraftError(
+      'ERAFT_OVERLOADED',
+      `the Redis commands of ${this.#caller.name} have used up its share of this node's time. Retry later`,
+    );
   }
 
   /** Called after `Caller.authorize`, which has validated the commands of every write except a system request. */
@@ -32,17 +50,38 @@ export class WorkMeter {
     if (isSystemRequest(FRAME.write, body)) return;
     for (const { count } of decodeBatchRanges(body))
       this.#caller.chargeWorkToQuota(KEY_WORK * Math.min(Math.max(count, 0) + 1, LIMITS.deleteRangeKeysMax));
-    if (hasCommandKind(body, METERED_KINDS)) this.#pending.add(readRequestId(frame), meteredKindsOf(body));
+    if (!hasCommandKind(body, this.#caller.hasQuota ? METERED_KINDS : REDIS_KINDS)) return;
+    const kinds = meteredKindsOf(body);
+    this.#pending.add(readRequestId(frame), kinds);
+    if (kinds.includes(COMMAND.redis)) this.#countRedisFrames(1);
+  }
+
+  /** The work of the requests in flight will never be known, so each frame is charged a whole budget. */
+  onClose(): void {
+    this.#caller.fairShare?.chargeWork(this.#redisFrameCount * SCRIPT_WORK_MAX);
+    this.#redisFrameCount = 0;
+  }
+
+  #countRedisFrames(delta: number): void {
+    this.#redisFrameCount += delta;
+    this.#caller.fairShare?.chargeWork(delta * REDIS_FRAME_WORK);
   }
 
   onResponse(frame: Uint8Array): void {
     if (this.#pending.size === 0) return;
     const kinds = this.#pending.remove(readRequestId(frame));
+    if (kinds?.includes(COMMAND.redis)) {
+      this.#countRedisFrames(-1);
+      // A request that has timed out may still run.
+      if (frame[0] === FRAME.error && decodeError(frameBody(frame)).outcome === 'unknown')
+        this.#caller.fairShare?.chargeWork(SCRIPT_WORK_MAX);
+    }
     if (kinds === undefined || frame[0] !== FRAME.writeReply) return;
     const results = new ResultReader(frameBody(frame));
     for (const kind of kinds) {
       if (!results.next()) return;
-      this.#caller.chargeWorkToQuota(workOf(kind, results));
+      if (kind === COMMAND.redis) this.#caller.chargeWork(Math.min(Math.abs(results.number), 2 * SCRIPT_WORK_MAX));
+      else this.#caller.chargeWorkToQuota(workOf(kind, results));
       // Each failed condition has a result of its own.
       if (results.commandStatus === COMMAND_STATUS.conditionFailed)
         for (let left = results.conditionCount; left > 0; left--) results.next();

@@ -1,7 +1,6 @@
 // Commands on individual keys. Most go through the Raft log to the command interpreter in native/redis/src, and
 // are defined by the table in ts/proto/redis-commands.ts. Simple reads and a plain SET bypass the interpreter and use
 // eraft's own client API.
-import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import { keyPermission } from '../../kv/auth/access-control.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
@@ -78,28 +77,18 @@ function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: bool
 const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
   value === undefined ? nil(resp3) : bulk(toByteString(value));
 
-/**
- * Sends a GET that is pipelined between writes through the Raft log, so that it keeps its position among them. If the
- * value did not fit into the response, reads the key again, and accepts the value only if its revision (the sequence
- * number of its last write) precedes the GET's.
- */
-async function getThroughLog(store: RedisStore, { resp3 }: Session, args: Args): Promise<Reply> {
-  // If it is unknown whether the GET was executed, `result` is undefined. A GET changes nothing, so the client is then
-  // told to try again.
-  const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
-    if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
-  });
-  if (result?.isReplyOmitted === false) return result.replies().join('');
-  const entry = result && (await store.getEntry(argAt(args, 1)));
-  if (result !== undefined && entry !== undefined && entry.revision < result.revision)
-    return valueReply(entry.value, resp3);
-  return throwRedisError('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
+/** Sends a GET that is pipelined between writes through the Raft log, so that it keeps its position among them. */
+function getThroughLog(session: Session, args: Args): Promise<Reply> {
+  return session.runReplicated({ args, keys: firstArg(args) });
 }
 
 function set(store: RedisStore, session: Session, args: Args): ReplyOrPromise {
   const [key, value] = [argAt(args, 1), argAt(args, 2)];
   const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
-  return isPlain ? store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
+  // A put would overtake an earlier request that the shard postpones.
+  return isPlain && session.sequence.isIdle
+    ? store.put(key, value).then(() => OK)
+    : session.runReplicated({ args, keys: [key] });
 }
 
 /**
@@ -168,7 +157,7 @@ async function del(session: Session, args: Args): Promise<Reply> {
 
 export const keyCommands = (store: RedisStore): Commands => ({
   ...Object.fromEntries(Object.entries(REDIS_COMMANDS).map(([name, spec]) => [name, logCommand(spec)])),
-  get: { ...singleKeyReadCommand(valueReply), runAsWrite: (session, args) => getThroughLog(store, session, args) },
+  get: { ...singleKeyReadCommand(valueReply), runAsWrite: getThroughLog },
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
   type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
   mget: readCommand(-2, mget),

@@ -2,6 +2,7 @@
 // 2. Throughout the Redis server, binary data is held in Latin-1 strings, with one character per byte.
 import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { RedisError, throwRedisError } from '../../client/redis/result.js';
 
 /** A RESP-encoded reply. */
 export type Reply = string;
@@ -33,15 +34,7 @@ export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Re
   return `${resp3 ? `%${pairs.length}` : `*${2 * pairs.length}`}\r\n${pairs.join('')}`;
 }
 
-/**
- * An error that is sent to the client as is. Its message starts with an upper-case code, such as ERR, that clients
- * match on.
- */
-export class RedisError extends Error {}
-
-export function throwRedisError(message: string): never {
-  throw new RedisError(message);
-}
+export { RedisError, throwRedisError };
 
 export const SYNTAX_ERROR = 'ERR syntax error';
 

@@ -7,6 +7,7 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import type { Execution } from '../../client/redis/request.js';
 import { type FairShare, SCRIPT_WORK_MAX } from '../../kv/auth/quota.js';
 import { RedisError } from './replies.js';
 import { fairShareThrottle } from './time-slicer.js';
@@ -20,18 +21,6 @@ const BATCH_BYTES_MAX = 1 * MiB;
 
 interface Work {
   readonly work: number;
-}
-
-/** One execution of a script or transaction. */
-export interface Execution<Result extends Work> {
-  /** The Raft group that executes it. */
-  readonly group: number;
-  /** True if it is a cross-shard transaction, which may have a log entry of its own. */
-  readonly isCrossShard: boolean;
-  readonly bytes: number;
-  /** The time after which it must not be submitted. */
-  readonly deadline: number;
-  submit(): Promise<Result>;
 }
 
 export interface PausableConnection {

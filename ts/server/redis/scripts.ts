@@ -1,10 +1,10 @@
-// EVAL, EVALSHA and SCRIPT. Every call writes the script's source to the Raft log, so no replica can lack a script. The
-// SHA-1 cache is local to each node. A node that has not cached a script replies NOSCRIPT, and the client resends the
-// source, as after a Redis failover.
+// EVAL, EVALSHA and SCRIPT. The SHA-1 cache is local to each node. A node that has not cached a script replies NOSCRIPT,
+// and the client resends the source, as after a Redis failover. So the node always has the source of a script that it
+// runs, and can supply it to a shard that has not stored it (client/redis/scripts.ts).
 
 import { createHash } from 'node:crypto';
-import { fromLatin1 } from '../../base/bytes.js';
-import { KiB, MiB } from '../../base/limits.js';
+import { MiB } from '../../base/limits.js';
+import { EVAL, SCRIPT_BYTES_MAX } from '../../client/redis/scripts.js';
 import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
 import { argAt, type Command, type Commands } from './command.js';
 import { LruCache } from './lru-cache.js';
@@ -12,21 +12,23 @@ import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from 
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 
-/** The state machine rejects a larger source (native/redis/src/arguments.rs), so it is not cached. */
-const SOURCE_BYTES_MAX = 64 * KiB;
 const CACHE_BYTES_MAX = 16 * MiB;
 
 /** Caches and returns the source. It does not wait for compilation, because a pipelined EVALSHA may follow at once. */
 function cacheScript(scripts: LruCache, { caller }: Session, source: Buffer): Buffer {
-  if (source.length > SOURCE_BYTES_MAX) return source;
-  scripts.add(createHash('sha1').update(source).digest('hex'), source, caller?.name);
-  return source;
+  if (source.length > SCRIPT_BYTES_MAX) return source;
+  const sha1 = createHash('sha1').update(source).digest('hex');
+  scripts.add(sha1, source, caller?.name);
+  const cached = scripts.get(sha1) ?? source;
+  if (cached.equals(source)) return cached;
+  // A later EVALSHA would run the other script, which another user may have written.
+  return throwRedisError(
+    'ERR a different script with the same SHA-1 is cached. Change this script, or run SCRIPT FLUSH',
+  );
 }
 
-function lookUpScript(scripts: LruCache, { caller }: Session, sha1: Buffer): Buffer {
-  const source = scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
-  caller?.recordBytesSent(source.length); // the source goes into the log, as with EVAL
-  return source;
+function lookUpScript(scripts: LruCache, _session: Session, sha1: Buffer): Buffer {
+  return scripts.get(lowerCaseArg(sha1)) ?? throwRedisError('NOSCRIPT No matching script. Please use EVAL.');
 }
 
 /** Returns the keys of `EVAL script numkeys key… arg…`. */
@@ -41,7 +43,6 @@ function declaredKeys(args: Args): Args {
  * @param resolveSource - Returns the script's source, given the command's first argument.
  */
 function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Command {
-  const commandName = fromLatin1(name);
   return {
     arity: -3,
     ordering: 'write',
@@ -55,7 +56,7 @@ function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource:
         : declaredKeys(args).map((key) => keyPermission('read', key)),
     // Builds the command that goes through the Raft log.
     replicated: (session, args) => ({
-      args: [commandName, resolveSource(scripts, session, argAt(args, 1)), ...args.slice(2)],
+      args: [EVAL[name], resolveSource(scripts, session, argAt(args, 1)), ...args.slice(2)],
       keys: declaredKeys(args),
       aclScope: session.caller?.aclScope,
     }),

@@ -2,6 +2,7 @@
 
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
+import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Authenticator } from './authenticator.js';
@@ -27,6 +28,8 @@ export class Session implements Subscriber {
   readonly connection: SessionConnection;
   readonly id: number;
   readonly transaction: Transaction;
+  /** Keeps the requests to the state machine in order. */
+  readonly sequence: RequestSequence;
   readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
@@ -43,7 +46,7 @@ export class Session implements Subscriber {
   caller: Caller | undefined;
   /**
    * The size of the session's requests to the state machine that have no result yet. It can far exceed what the client
-   * has sent, because EVALSHA expands to the script's source, and a script carries its user's key prefixes.
+   * has sent, because EVALSHA expands to a short script's source, and a script carries its user's key prefixes.
    */
   replicatingBytes = 0;
   readonly #broker: Broker;
@@ -65,6 +68,7 @@ export class Session implements Subscriber {
     this.#scriptQueues = scriptQueues;
     this.#authenticator = authenticator;
     this.transaction = new Transaction(store, (bytes) => connection.trackMemory(bytes));
+    this.sequence = store.createSequence();
     this.reads = new PipelinedReads(store, connection);
     this.reset();
   }
@@ -104,6 +108,7 @@ export class Session implements Subscriber {
   }
 
   close(): void {
+    this.sequence.close();
     this.#broker.unsubscribeAll(this);
     this.#authenticator.release(this.connection);
     this.caller?.close();
@@ -129,33 +134,47 @@ export class Session implements Subscriber {
    * Executes one command in the state machine, through the Raft log. If the command names a key that has changed since
    * WATCH, the next EXEC fails.
    */
-  async runReplicated(command: ReplicatedCommand): Promise<Reply> {
+  runReplicated(command: ReplicatedCommand): Promise<Reply> {
     // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, keys, aclScope } = command;
     const watched = this.transaction.watchedStampsFor(keys);
-    const result = await this.runInStateMachine({ commands: [args], keys, resp3: this.resp3, watched, aclScope });
-    if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
-    return postProcessReply(command, result.replies()[0]);
+    return this.#run({ commands: [args], keys, resp3: this.resp3, watched, aclScope }, (result) => {
+      if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
+      return postProcessReply(command, result.replies()[0]);
+    });
+  }
+
+  runInStateMachine(request: RedisRequest): Promise<RedisResult> {
+    return this.#run(request, (result) => result);
   }
 
   /** Sends a request through the Raft log. Charges its memory to the connection, and its work to the user. */
-  async runInStateMachine(request: RedisRequest): Promise<RedisResult> {
-    const { caller, connection } = this;
-    const { commands, aclScope } = request;
+  #run<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
+    const { caller, connection, sequence } = this;
+    // The fields are listed because spreading the request is several times slower.
+    const { commands, keys, resp3, watched, ifUnchanged, aclScope } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
-    // Only scripts and transactions have an `aclScope`. Other commands cannot do as much work.
+    // Only scripts and transactions have an `aclScope`.
     const fairShare = aclScope && caller?.fairShare;
     const schedule: RedisRequest['schedule'] =
       fairShare && ((execution) => this.#scriptQueues.get(fairShare, execution).run(execution, connection));
+    const onWork = (work: number): void => caller?.chargeWork(work);
+    this.#trackReplicatingBytes(bytes);
+    return this.#store.run({ commands, keys, resp3, watched, ifUnchanged, aclScope, sequence, schedule, onWork }).then(
+      (result) => {
+        this.#trackReplicatingBytes(-bytes);
+        if (result.hasFlushed) caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+        return onResult(result);
+      },
+      (error) => {
+        this.#trackReplicatingBytes(-bytes);
+        throw error;
+      },
+    );
+  }
+
+  #trackReplicatingBytes(bytes: number): void {
     this.replicatingBytes += bytes;
-    connection.trackMemory(bytes);
-    try {
-      const result = await this.#store.run({ ...request, schedule, onWork: (work) => caller?.chargeWork(work) });
-      if (result.hasFlushed) caller?.recordEvent(flushEvent(/* isConfirmed */ true));
-      return result;
-    } finally {
-      this.replicatingBytes -= bytes;
-      connection.trackMemory(-bytes);
-    }
+    this.connection.trackMemory(bytes);
   }
 }

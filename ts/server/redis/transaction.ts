@@ -169,7 +169,7 @@ export class Transaction {
     const steps = queue.map(([command, args]) => prepareStep(command, args));
     const replicated = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
-    // Each EVALSHA has become its script's source. The sources are still shared, but encoding would copy each one.
+    // The source of a short script is logged with each call. It is still shared, but encoding would copy it.
     if (encodedBytes(commands) > REQUEST_BYTES_MAX)
       throwRedisError(
         `EXECABORT with the sources of its scripts, the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`,

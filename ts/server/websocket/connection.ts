@@ -136,7 +136,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const caller = deps.authenticate(() => this.#closeAfterRevocation());
     if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
-    if (this.caller?.hasQuota) this.#workMeter = new WorkMeter(this.caller);
+    if (this.caller?.hasQuota || this.caller?.fairShare) this.#workMeter = new WorkMeter(this.caller);
     this.#handshakeTimer = deps.clock.after(this.#limits.handshakeMs, () => this.#onHandshakeTimeout());
   }
 
@@ -198,6 +198,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     // Writes the pending administrative requests to the audit log, with the outcome `unknown`.
     this.#adminRequests.abandon();
     this.#releaseMemory(this.#inFlight.size, this.#inFlightBytes);
+    this.#workMeter?.onClose();
     this.caller?.close();
     this.#stopHandshakeTimer();
     this.#onClosed(this, code, this.#inFlight.size);
@@ -345,6 +346,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     const rejection =
       this.#checkLimits(isWatch, bytes.length) ??
       caller.authorize(framePermissions, bytes, bytes.length) ??
+      this.#workMeter?.checkFairShare(bytes) ??
       (isWatch ? caller.checkWatchLimit(/* additional */ 1) : undefined) ??
       this.#reserveMemory(caller, bytes.length);
     if (rejection !== undefined) {

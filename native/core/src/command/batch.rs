@@ -395,6 +395,10 @@ pub mod flag {
     pub const RETURN_RESULT: u8 = 2;
     /// Delete from the end of the range (deleteRange with a limit).
     pub const FROM_END: u8 = 2;
+    /// Earlier requests of the same run were in flight when this one was sent (redis).
+    pub const FOLLOWER: u8 = 1;
+    /// The value has a preamble, with a run id and the sources of scripts (redis).
+    pub const PREAMBLE: u8 = 2;
     /// Reply in RESP3 (redis).
     pub const RESP3: u8 = 4;
     /// Do nothing if a key from an earlier Redis WATCH has changed (redis).
@@ -504,7 +508,14 @@ fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
         // `IF_UNCHANGED` skips the command if a key of a Redis WATCH has changed. `ACL_SCOPED`
         // means that the value starts with the key prefixes that may be read and written.
-        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::ACL_SCOPED | flag::CROSS_SHARD,
+        kind::REDIS => {
+            flag::FOLLOWER
+                | flag::PREAMBLE
+                | flag::RESP3
+                | flag::IF_UNCHANGED
+                | flag::ACL_SCOPED
+                | flag::CROSS_SHARD
+        }
         _ => 0,
     };
     if header.flags & !allowed_flags != 0 {

@@ -29,6 +29,6 @@ mod value;
 
 use super::{RedisError, RedisResult};
 pub use library::{call_library, sha1};
-pub use sandbox::{check_compiles, run, startup_cost};
+pub use sandbox::{CompileHost, check_compiles, is_cached, run, startup_cost};
 pub(crate) use value::script_error;
 pub use value::{ScriptHost, VALUE_COST, Value, array_items};

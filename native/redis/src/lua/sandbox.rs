@@ -29,6 +29,8 @@ const PRELUDE: &[u8] = include_bytes!("prelude.lua");
 const COMPILE_ERROR: &str = "Error compiling script (new function)";
 /// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
 const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A stored script has compiled within a budget before, so only a forged one reaches this limit.
+const UNCHARGED_COST_MAX: usize = 128 * 1024 * 1024;
 
 thread_local! {
     static SANDBOX: RefCell<Sandbox> = RefCell::new(Sandbox::new());
@@ -41,16 +43,55 @@ pub fn startup_cost(source: &[u8]) -> usize {
 }
 
 /// Compiles a script without running it, and returns any compile error.
-pub fn check_compiles(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
-    SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, host))
+pub fn check_compiles(
+    code: &[u8],
+    digest: Option<&[u8; 32]>,
+    host: &mut dyn ScriptHost,
+) -> RedisResult<()> {
+    SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, digest, host))
 }
 
-/// Runs a script. The script gets its arguments from `host` and passes its result to `host`.
-pub fn run(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
+/// Runs a script. The script gets its arguments from `host` and passes its result to `host`. If
+/// there is a `digest`, it identifies the code in the cache, and compiling is not charged.
+pub fn run(code: &[u8], digest: Option<&[u8; 32]>, host: &mut dyn ScriptHost) -> RedisResult<()> {
+    let mut cost = 0;
+    let mut limit_only = |bytes| {
+        cost += bytes;
+        (cost <= UNCHARGED_COST_MAX)
+            .then_some(())
+            .ok_or(BUDGET_EXCEEDED)
+    };
     SANDBOX.with_borrow_mut(|sandbox| {
-        sandbox.load(code, host)?;
+        match digest {
+            Some(_) => sandbox.load(code, digest, &mut CompileHost(&mut limit_only))?,
+            None => sandbox.load(code, digest, host)?,
+        }
         sandbox.call(host)
     })
+}
+
+pub fn is_cached(digest: &[u8; 32]) -> bool {
+    SANDBOX.with_borrow(|sandbox| sandbox.compiled.contains_key(&digest_key(digest)[..]))
+}
+
+/// Returns a key of the cache that equals no source, because it starts like bytecode.
+fn digest_key(digest: &[u8; 32]) -> [u8; 33] {
+    let mut key = [0x1b; 33];
+    key[1..].copy_from_slice(digest);
+    key
+}
+
+/// The host of a compilation, which only charges.
+pub struct CompileHost<'c>(pub &'c mut dyn FnMut(usize) -> RedisResult<()>);
+
+impl ScriptHost for CompileHost<'_> {
+    fn charge(&mut self, cost: usize) -> RedisResult<()> {
+        self.0(cost)
+    }
+
+    fn call(&mut self, _: &[u8], _: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
+        script_error("no such function")
+    }
 }
 
 struct Sandbox {
@@ -59,7 +100,7 @@ struct Sandbox {
     callback_state: *mut CallbackState,
     /// The arena after the prelude has run, with the prelude's `main` function on the stack.
     initial_image: ArenaImage,
-    /// The cache of compiled scripts, keyed by source code. Each value is an image with the
+    /// The cache of compiled scripts, by source or digest. Each value is an image with the
     /// compiled script on the stack above `main`, and the cost of compiling it.
     compiled: HashMap<Vec<u8>, (ArenaImage, usize)>,
     compiled_bytes: usize,
@@ -135,15 +176,22 @@ impl Sandbox {
     /// Resets the interpreter to the state in which it has compiled only this script. A cache hit
     /// is charged the same cost as compiling, because all replicas must compute the same cost
     /// although their caches differ.
-    fn load(&mut self, code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
+    fn load(
+        &mut self,
+        code: &[u8],
+        digest: Option<&[u8; 32]>,
+        host: &mut dyn ScriptHost,
+    ) -> RedisResult<()> {
         if code.starts_with(b"\x1b") {
             // Reject bytecode, because Lua does not verify it.
             return command_error(format!("{COMPILE_ERROR}: a script must be text"));
         }
+        let key = digest.map(digest_key);
+        let key = key.as_ref().map_or(code, |key| key);
         // SAFETY: the interpreter is not running, and the images belong to its arena. Compiling is
         // a protected call, and leaves a string on the stack if it fails.
         unsafe {
-            if let Some((image, cost)) = self.compiled.get(code) {
+            if let Some((image, cost)) = self.compiled.get(key) {
                 (*self.callback_state).arena.restore(image);
                 return host.charge(*cost);
             }
@@ -157,9 +205,9 @@ impl Sandbox {
             if self.compiled_bytes > COMPILED_BYTES_MAX {
                 (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
             }
-            self.compiled_bytes += code.len() + (*self.callback_state).arena.used_bytes();
+            self.compiled_bytes += key.len() + (*self.callback_state).arena.used_bytes();
             self.compiled
-                .insert(code.to_vec(), ((*self.callback_state).arena.image(), cost));
+                .insert(key.to_vec(), ((*self.callback_state).arena.image(), cost));
         }
         Ok(())
     }

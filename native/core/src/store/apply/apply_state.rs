@@ -59,6 +59,8 @@ pub(in crate::store) struct ApplyState {
     /// The shard split that the last record requested. If set, the apply batch must be written
     /// before another record is executed.
     pub split: Option<Split>,
+    /// True if the last record had Redis requests. It is only a hint, and is not replicated.
+    pub has_redis_traffic: bool,
     /// The size of the results that client sessions store in order to answer retries.
     session_result_bytes: usize,
 }

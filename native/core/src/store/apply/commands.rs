@@ -10,12 +10,15 @@ use std::sync::Arc;
 
 use super::delete_range::RangeScanner;
 use super::events::append_events;
+use super::halted_runs::HaltedRuns;
 use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTotals};
 use super::locks::execute_lock;
 use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
 use super::redis::RedisExecutor;
+use super::redis_payload::run_id;
 use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
+use super::scripts::{DiscountedScripts, ScriptStore};
 use super::staged_data::StagedData;
 use super::users::replace_users;
 use crate::command::{BatchView, Command, Commands, flag, kind};
@@ -36,6 +39,8 @@ pub(super) struct CommandDispatcher<'a> {
     pub group_rows: &'a mut Overlay,
     pub idempotency: &'a mut IdempotencyTotals,
     pub results: &'a mut ResultBuilder,
+    pub scripts: &'a mut DiscountedScripts,
+    pub has_redis_traffic: &'a mut bool,
     pub group: u32,
     pub group_keyspace: u32,
     pub term: u64,
@@ -75,11 +80,15 @@ impl<'a> CommandDispatcher<'a> {
         }
         let mut commands = batch.commands();
         let mut revision = first_revision;
+        let mut halted_runs = HaltedRuns::new(self.group_keyspace);
         while let Some(command) = commands.next() {
             self.data.budget.begin_command();
             let first_write_index = self.data.overlay.writes().len();
             // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
+                _ if command.kind == kind::REDIS => {
+                    self.execute_in_run(batch, &command, &mut commands, revision, &mut halted_runs)?
+                }
                 true => self.execute_cross_shard(&command, &mut commands, revision)?,
                 false => self.execute_command(&command, &mut commands, revision, None)?,
             }
@@ -91,9 +100,44 @@ impl<'a> CommandDispatcher<'a> {
         Ok(())
     }
 
+    /// Executes a Redis request unless its run is halted, and halts the run if it is postponed.
+    #[inline(never)]
+    fn execute_in_run(
+        &mut self,
+        batch: &BatchView<'_>,
+        command: &Command<'_>,
+        sub_commands: &mut Commands<'_>,
+        revision: u64,
+        halted_runs: &mut HaltedRuns,
+    ) -> Result<(), StoreError> {
+        *self.has_redis_traffic = true;
+        // Without a session, only some replicas know the request's status.
+        let run = run_id(command).filter(|_| batch.session != 0);
+        let is_follower = command.flags & flag::FOLLOWER != 0;
+        let is_halted =
+            |run| halted_runs.contains(&mut self.data, self.group_rows, run, is_follower);
+        if run.map_or(Ok(false), is_halted)? {
+            sub_commands
+                .take(command.sub_command_count.into())
+                .for_each(drop);
+            self.results.push_outcome(Outcome::rejected(RETRY_LATER));
+            return Ok(());
+        }
+        match batch.cross_shard {
+            true => self.execute_cross_shard(command, sub_commands, revision)?,
+            false => self.execute_command(command, sub_commands, revision, None)?,
+        }
+        match (run, self.results.last_status()) {
+            (Some(run), Some(RETRY_LATER)) => {
+                halted_runs.insert(&mut self.data, self.group_rows, run)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Executes one command. A transaction or Redis command consumes its sub-commands from
     /// `sub_commands`. `KeyOwnership` describes `first_imported_write`.
-    #[inline]
+    #[inline(always)]
     fn execute_command(
         &mut self,
         command: &Command<'_>,
@@ -123,7 +167,12 @@ impl<'a> CommandDispatcher<'a> {
                     first_imported_write,
                 };
                 let redis = RedisExecutor::new(data, &self.ranges, ownership, command, revision);
-                redis.execute(sub_commands, self.unix_time, changes, self.results)?
+                let scripts = ScriptStore {
+                    rows: self.group_rows,
+                    group_keyspace: self.group_keyspace,
+                    discounted: self.scripts,
+                };
+                redis.execute(sub_commands, scripts, self.unix_time, changes, self.results)?
             }
             kind::DELETE_RANGE => {
                 let outcome = self.ranges.delete_range(data, command, revision)?;

@@ -63,10 +63,10 @@ impl CallLimits {
         busy_above: usize::MAX,
         redis_busy_above: usize::MAX,
     };
-    /// For a thread that must not block, such as the JavaScript thread: about a millisecond.
+    /// For a thread that must not block, such as the JavaScript thread: a millisecond or two.
     pub const NONBLOCKING: CallLimits = CallLimits {
         busy_above: 4 * MIB,
-        redis_busy_above: MIB / 2,
+        redis_busy_above: 2 * MIB,
         ..CallLimits::RELAXED
     };
     /// For a thread that all groups share: a few milliseconds.
@@ -133,9 +133,10 @@ impl CostBudget {
         self.is_record_exhausted = self.record_cost >= COST_BYTES_MAX;
     }
 
-    /// Follows `begin_command` if the command is a Redis request.
-    pub fn begin_redis_request(&mut self) {
-        if self.large_requests_cost >= COST_BYTES_MAX {
+    /// Follows `begin_command` if the command is a Redis request. If `is_response_full`, a large
+    /// request is stopped early, because it would probably be rolled back for its reply.
+    pub fn begin_redis_request(&mut self, is_response_full: bool) {
+        if is_response_full || self.large_requests_cost >= COST_BYTES_MAX {
             self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
         }
     }
@@ -238,6 +239,16 @@ impl CostBudget {
             return Err(StoreError::Busy);
         }
         Ok(())
+    }
+
+    /// Counts work that differs between replicas. It affects only the `CallLimits`.
+    pub fn charge_call(&mut self, bytes: usize) {
+        self.call_cost += bytes;
+    }
+
+    /// Returns true if Redis requests of about this cost are unlikely to fail with `Busy`.
+    pub fn is_likely_to_fit(&self, estimated_cost: usize) -> bool {
+        self.call_cost + estimated_cost <= self.call_limits.redis_busy_above
     }
 
     /// Returns true if the call should end after the current record.

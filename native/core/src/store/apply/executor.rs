@@ -13,7 +13,9 @@ use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
 use super::idempotency::Lookup;
+use super::redis::estimate_redis_cost;
 use super::results::{Outcome, RETRY_LATER, ResultBuilder};
+use super::scripts::DiscountedScripts;
 use super::sessions::{
     Admission, AppliedBatch, ResultLocation, decode_stored_results, encode_stored_results,
 };
@@ -83,6 +85,7 @@ struct CurrentRecord {
     /// The position of the record's first write in `ApplyState::overlay`.
     first_write: usize,
     change_log_bytes: usize,
+    scripts: DiscountedScripts,
 }
 
 /// The state of one call of `Store::execute`.
@@ -129,11 +132,18 @@ impl<'a> Executor<'a> {
         out: &mut Vec<u8>,
     ) -> Result<usize, StoreError> {
         let start = out.len();
+        let start_index = self.state.applied.index;
         let savepoint = self.state.begin();
         let result = catch_panic(|| {
             while !self.is_full(out.len() - start) {
                 let Some(record) = records.next() else { break };
-                self.execute_record(record, out)?;
+                match self.is_likely_to_fit(&record) {
+                    true => self.execute_record(record, out)?,
+                    false if self.state.applied.index == start_index => {
+                        return Err(StoreError::Busy);
+                    }
+                    false => break,
+                }
             }
             Ok(self.budget.call_cost())
         });
@@ -156,6 +166,25 @@ impl<'a> Executor<'a> {
         self.state.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
             || self.budget.is_call_exhausted()
             || self.state.split.is_some()
+    }
+
+    /// Returns false if the record's Redis requests would probably exceed the call's limits, after
+    /// which all work of the call would be repeated. Other workloads do not pay for the estimate.
+    fn is_likely_to_fit(&mut self, record: &RecordView<'_>) -> bool {
+        if !self.state.has_redis_traffic || record.header().kind != KIND_COMMANDS {
+            return true;
+        }
+        let cost: usize = batches(record.payload())
+            .map_while(|bytes| parse_batch(bytes.ok()?).ok())
+            .map(|batch| {
+                batch
+                    .commands()
+                    .map(|command| estimate_redis_cost(&command))
+                    .sum::<usize>()
+            })
+            .sum();
+        self.state.has_redis_traffic = cost > 0;
+        cost == 0 || self.budget.is_likely_to_fit(cost)
     }
 
     /// Executes one record. If `mode.wants_results` is set, appends the results to `out`, starting
@@ -241,6 +270,7 @@ impl<'a> Executor<'a> {
             unix_time: real_time.unix_time,
             first_write: self.state.overlay.writes().len(),
             change_log_bytes: 0,
+            scripts: DiscountedScripts::default(),
         };
         self.state.change_log.discard_old(time);
         self.budget.begin_record();
@@ -467,6 +497,8 @@ impl<'a> Executor<'a> {
             group_rows: &mut state.group_rows,
             idempotency: &mut state.idempotency,
             results: &mut self.result_builder,
+            scripts: &mut self.record.scripts,
+            has_redis_traffic: &mut state.has_redis_traffic,
             group: self.group,
             group_keyspace: state.descriptor.group_keyspace.id(),
             term: self.record.term,

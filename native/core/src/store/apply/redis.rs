@@ -13,7 +13,9 @@
 use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 
 use super::delete_range::RangeScanner;
-use super::results::{RETRY_LATER, ResultBuilder};
+use super::redis_payload::{called_script, list_items, redis_commands};
+use super::results::{Outcome, RETRY_LATER, ResultBuilder};
+use super::scripts::{CalledScripts, ScriptStore};
 use super::staged_data::StagedData;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
@@ -35,6 +37,9 @@ const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Added to the `RedisStatus` of a request that has run FLUSHDB or FLUSHALL, for the event log.
 const STATUS_FLUSHED: u64 = 4;
+const TYPICAL_COMMAND_COST: usize = 3 * 1024;
+/// A little more than the cost of a job queue's script.
+const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
 
 const CROSS_SHARD_LISTING: RedisError = RedisError::Abort(
     "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
@@ -129,6 +134,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     pub fn execute(
         mut self,
         sub_commands: &mut Commands<'_>,
+        mut scripts: ScriptStore<'_>,
         unix_time: u64,
         changes: &mut ChangeCapture<'_>,
         results: &mut ResultBuilder,
@@ -138,14 +144,20 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let watched: Vec<_> = sub_commands
             .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
             .collect();
-        self.data.budget.begin_redis_request();
+        self.data
+            .budget
+            .begin_redis_request(results.has_refused_reply());
         if let Some(rejection) = self.data.budget.rejection() {
             results.push_outcome(rejection);
             return Ok(());
         }
+        let Some(scripts) = scripts.prepare(self.data, command)? else {
+            let cost = self.data.budget.end_redis_request();
+            results.push_outcome(postponed(-(cost as i64)));
+            return Ok(());
+        };
+        let first_write = self.data.overlay.writes().len();
         let savepoint = self.data.savepoint();
-        let acl_scope_count = if self.readable.0.is_some() { 2 } else { 0 };
-        let list = list_items(command.value).skip(acl_scope_count);
         // For this kind of command, `number` is the Unix time at which a node received the request.
         // It is zero if that node could not check its clock against any other.
         let received_at_ms = match command.number {
@@ -156,9 +168,20 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             keys: &mut self,
             received_at_ms,
         };
-        let result = run_commands(request, command, list, &watched);
+        let result = run_commands(request, command, &scripts, &watched);
         self.store_error.map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
+        self.data.budget.charge_call(scripts.uncached_cost);
+        let has_written = self.data.overlay.writes().len() > first_write;
+        let is_reply_admitted = match &result {
+            Ok((_, replies)) => results.admit_redis_reply(replies.len(), has_written),
+            Err(_) => true,
+        };
+        if !is_reply_admitted {
+            self.data.undo(savepoint);
+            results.push_outcome(postponed(cost as i64));
+            return Ok(());
+        }
         let flags = if self.has_flushed && result.is_ok() {
             STATUS_FLUSHED
         } else {
@@ -184,14 +207,18 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
                 self.data.undo(savepoint);
                 // A request that was limited by the earlier ones of its record may succeed later.
                 let rejection = self.data.budget.rejection();
-                if let Some(rejection) = rejection.filter(|outcome| outcome.status == RETRY_LATER) {
-                    results.push_outcome(rejection);
-                    return Ok(());
-                }
-                self.inaccessible_key
+                let (status, bytes) = self
+                    .inaccessible_key
                     .map_or((RedisStatus::RolledBack, reason.into()), |key| {
                         (RedisStatus::KeyInaccessible, key)
-                    })
+                    });
+                if rejection.is_some_and(|outcome| outcome.status == RETRY_LATER)
+                    || !results.admit_redis_reply(bytes.len(), /* has_written */ false)
+                {
+                    results.push_outcome(postponed(cost as i64));
+                    return Ok(());
+                }
+                (status, bytes)
             }
         };
         results.push_entry(Some((status as u64 | flags, &bytes)));
@@ -225,10 +252,10 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
 }
 
 /// Runs the request's Redis commands, and returns their replies as an encoded list.
-fn run_commands<'c>(
+fn run_commands(
     mut request: Request<'_>,
     command: &Command<'_>,
-    list: impl Iterator<Item = &'c [u8]>,
+    scripts: &CalledScripts,
     watched: &[Command<'_>],
 ) -> Result<(RedisStatus, Vec<u8>), &'static str> {
     let mut has_changed = false;
@@ -250,10 +277,14 @@ fn run_commands<'c>(
     if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
         return Ok((status, replies));
     }
-    for argv in list {
+    for argv in redis_commands(command) {
+        let script = called_script(argv).and_then(|digest| scripts.by_digest.get(digest));
         let argv: Vec<_> = list_items(argv).collect();
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
-        let reply = eraft_redis::run(&mut request, name, args)?;
+        let reply = match script {
+            Some(script) => script.run(&mut request, args, *name == b"evalsha_ro")?,
+            None => eraft_redis::run(&mut request, name, args)?,
+        };
         let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
         reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
@@ -268,15 +299,24 @@ fn run_commands<'c>(
     Ok((status, replies))
 }
 
-/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
-/// item.
-fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (length, rest) = list.split_first_chunk()?;
-        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        list = rest;
-        Some(item)
-    })
+/// The result of a request that its sender must submit again. `number` is its cost so far,
+/// negated if the shard lacks one of its scripts.
+fn postponed(number: i64) -> Outcome {
+    Outcome {
+        status: RETRY_LATER,
+        number,
+    }
+}
+
+/// Guesses the cost of a command from its words alone. It is zero unless it is a Redis request.
+pub(super) fn estimate_redis_cost(command: &Command<'_>) -> usize {
+    let cost = |words: &[u8]| {
+        2 * words.len() + called_script(words).map_or(TYPICAL_COMMAND_COST, |_| TYPICAL_SCRIPT_COST)
+    };
+    match command.kind {
+        kind::REDIS => redis_commands(command).map(cost).sum(),
+        _ => 0,
+    }
 }
 
 impl KeyAccess for RedisExecutor<'_, '_> {

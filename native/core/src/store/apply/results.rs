@@ -3,7 +3,7 @@
 //! API, an *entry* here is a key's revision and value. The Raft log entry that holds the batch is
 //! therefore called a *record*.
 
-use crate::command::limits::REPLY_BYTES_MAX;
+use crate::command::limits::{REPLY_BYTES_MAX, SESSION_RESULT_BYTES_MAX};
 use crate::generated::command::eraft::command::CommandResult;
 use crate::store::encode::RESULT_BYTES;
 
@@ -31,6 +31,11 @@ const VALUE_OMITTED: u8 = 4;
 /// everywhere. Batches without a session produce results only where a client waits for them, so a
 /// combined count would differ between replicas.
 const RECORD_VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The limit on the values that a session stores for a batch in which a Redis request has written.
+/// Its reply may be the only copy of a popped element. The limit allows for the largest element,
+/// and keeps the session's row within a snapshot chunk.
+const STORED_REPLIES_BYTES_MAX: usize = 1280 * 1024;
 
 /// The space that is reserved for the fixed part of a reply.
 const REPLY_HEADER_BYTES: usize = 128;
@@ -70,6 +75,8 @@ pub(in crate::store) struct ResultBuilder {
     operation_bytes: usize,
     data_bytes_max: usize,
     has_session: bool,
+    has_redis_write: bool,
+    has_refused_reply: bool,
     /// The value bytes that the current record has returned to batches without a session (index 0)
     /// and with one (index 1).
     returned_value_bytes: [usize; 2],
@@ -85,6 +92,7 @@ impl ResultBuilder {
     pub fn begin_batch(&mut self, is_enabled: bool, has_session: bool, results_max: usize) {
         self.is_enabled = is_enabled;
         self.has_session = has_session;
+        (self.has_redis_write, self.has_refused_reply) = (false, false);
         self.results.clear();
         self.data.clear();
         self.operation_bytes = 0;
@@ -99,6 +107,40 @@ impl ResultBuilder {
     /// Returns the status of the batch's first command.
     pub fn first_status(&self) -> Option<u8> {
         self.results.first().copied()
+    }
+
+    /// Returns the status of the last result.
+    pub fn last_status(&self) -> Option<u8> {
+        self.results
+            .last_chunk::<RESULT_BYTES>()
+            .map(|result| result[0])
+    }
+
+    /// Returns true if a session stores these results to answer a retry.
+    pub fn is_storable(&self) -> bool {
+        self.results.len() + self.value_bytes() <= SESSION_RESULT_BYTES_MAX
+            || (self.has_redis_write && self.value_bytes() <= STORED_REPLIES_BYTES_MAX)
+    }
+
+    /// Returns false if a Redis request must be postponed, because its reply of `bytes` would be
+    /// omitted, or would keep the reply of a write from being stored. A batch without a session is
+    /// never refused, because only some replicas collect its results.
+    pub fn admit_redis_reply(&mut self, bytes: usize, has_written: bool) -> bool {
+        let total = self.value_bytes() + bytes;
+        // A reply that leaves no room for others would wait for ever on a busy node.
+        let must_be_stored = (self.has_redis_write || has_written)
+            && bytes <= STORED_REPLIES_BYTES_MAX - SESSION_RESULT_BYTES_MAX;
+        let fits = total <= self.data_bytes_max
+            && self.returned_value_bytes[1] + bytes <= RECORD_VALUE_BYTES_MAX
+            && (!must_be_stored || total <= STORED_REPLIES_BYTES_MAX);
+        let is_admitted = fits || !self.has_session;
+        self.has_redis_write |= is_admitted && has_written;
+        self.has_refused_reply |= !is_admitted;
+        is_admitted
+    }
+
+    pub fn has_refused_reply(&self) -> bool {
+        self.has_refused_reply
     }
 
     pub fn results(&self) -> &[u8] {

@@ -19,7 +19,6 @@ use std::hash::Hasher;
 use super::results::ResultBuilder;
 use crate::bytes::{u32_at, u64_at};
 use crate::command::BatchView;
-use crate::command::limits::SESSION_RESULT_BYTES_MAX;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
@@ -475,9 +474,7 @@ impl Sessions {
         // Plain puts and deletes return only their revisions, which `first_revision` implies.
         let location = if batch.has_implied_results {
             ResultLocation::Implied
-        } else if result_builder.results().len() + result_builder.value_bytes()
-            > SESSION_RESULT_BYTES_MAX
-        {
+        } else if !result_builder.is_storable() {
             ResultLocation::Discarded
         } else {
             session

@@ -25,6 +25,8 @@
 //!              "h" session u64                   a client session
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "i" …                             the idempotency table (`apply/idempotency.rs`)
+//!              "sd", "ss" digest                 stored Lua scripts (`apply/scripts.rs`)
+//!              "sh" byte                         halted runs (`apply/halted_runs.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family

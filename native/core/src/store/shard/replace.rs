@@ -5,7 +5,9 @@
 
 use crate::command::limits;
 use crate::store::apply::events::is_valid_event_row;
+use crate::store::apply::halted_runs::is_valid_halted_runs_row;
 use crate::store::apply::idempotency::is_valid_idempotency_row;
+use crate::store::apply::scripts::is_valid_script_row;
 use crate::store::apply::sessions::is_valid_session;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, CHANGE_LOG_PAGE_TAG,
@@ -46,6 +48,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         [KIND_GROUP, suffix @ ..] => StoredValue::parse(value).is_ok_and(|stored| {
             is_valid_idempotency_row(suffix, stored.bytes)
                 || is_valid_event_row(suffix, stored.bytes)
+                || is_valid_script_row(suffix, stored.bytes)
+                || is_valid_halted_runs_row(suffix, stored.bytes)
         }),
         [KIND_DATA | KIND_TIMER, suffix @ ..] => {
             (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)

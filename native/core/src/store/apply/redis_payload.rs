@@ -1,0 +1,55 @@
+//! Decodes the value of a `redis` command: a list of the two ACL scopes and the preamble, if the
+//! flags announce them, and then the Redis commands (see `proto/command.fbs`).
+
+use crate::command::{Command, flag};
+
+/// The id of a run of requests (see `halted_runs.rs`).
+pub(super) type RunId = [u8; 8];
+
+/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
+/// item.
+pub(super) fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = list.split_first_chunk()?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        list = rest;
+        Some(item)
+    })
+}
+
+fn after_acl_scopes<'c>(command: &Command<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    list_items(command.value).skip(2 * usize::from(command.flags & flag::ACL_SCOPED != 0))
+}
+
+fn preamble<'c>(command: &Command<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    let has_preamble = command.flags & flag::PREAMBLE != 0;
+    let preamble = after_acl_scopes(command).next().filter(|_| has_preamble);
+    list_items(preamble.unwrap_or_default())
+}
+
+pub(super) fn run_id(command: &Command<'_>) -> Option<RunId> {
+    preamble(command).next()?.try_into().ok()
+}
+
+/// Returns the sources of the scripts that the request asks the shard to store.
+pub(super) fn script_sources<'c>(
+    command: &Command<'c>,
+) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    preamble(command).skip(1)
+}
+
+/// Returns the Redis commands, each an encoded list of words.
+pub(super) fn redis_commands<'c>(
+    command: &Command<'c>,
+) -> impl Iterator<Item = &'c [u8]> + use<'c> {
+    after_acl_scopes(command).skip(usize::from(command.flags & flag::PREAMBLE != 0))
+}
+
+/// Returns the digest of the stored script that a Redis command calls, if it calls one.
+pub(super) fn called_script(words: &[u8]) -> Option<&eraft_redis::ScriptDigest> {
+    let mut words = list_items(words);
+    words
+        .next()
+        .filter(|name| matches!(*name, b"evalsha" | b"evalsha_ro"))?;
+    words.next()?.try_into().ok()
+}

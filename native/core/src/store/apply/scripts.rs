@@ -1,0 +1,226 @@
+//! A shard's stored Lua scripts. A request names a script by its SHA-256 digest. If the shard lacks
+//! it, the request is postponed, and its sender repeats it with the source. The rows are therefore
+//! only a replicated cache: the oldest script is evicted first, and a new shard starts with none.
+//!
+//! ```text
+//! suffix         revision field          bytes
+//! "sd"                                   each script's digest and size (u32), oldest first
+//! "ss" digest    the cost of loading it  the source
+//! ```
+//!
+//! SAFETY: compilation is charged identically on all replicas, and little of it is free.
+//! Claim:   a charge does not depend on whether a thread has the compiled script in its cache.
+//! Why:     the first scripts that a record calls are *discounted*, until their loading costs add
+//!          up to `DISCOUNTED_COST_MAX`. A call of any other script pays for loading it. So a
+//!          client that defeats the cache adds only that much unpaid work to a record.
+//! Assumes: a thread's cache holds more than `DISCOUNTED_COST_MAX` bytes.
+//! Tested:  test/redis/requests.test.ts, test/redis/scripts.test.ts
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use eraft_redis::{BUDGET_EXCEEDED, SCRIPT_BYTES_MAX, ScriptDigest, StoredScript};
+
+use super::overlay::Overlay;
+use super::redis_payload::{called_script, redis_commands, script_sources};
+use super::staged_data::StagedData;
+use crate::bytes::u32_at;
+use crate::command::Command;
+use crate::store::StoreError;
+use crate::store::db::keys::group_prefix;
+
+const DIRECTORY_KEY: &[u8] = b"sd";
+const SOURCE_TAG: &[u8] = b"ss";
+const DIGEST_BYTES: usize = size_of::<ScriptDigest>();
+const DIRECTORY_ENTRY_BYTES: usize = DIGEST_BYTES + 4;
+const SCRIPTS_MAX: usize = 512;
+const SOURCES_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+const DISCOUNTED_COST_MAX: usize = 8 * 1024 * 1024;
+/// A discounted call pays this fraction of the loading cost, for copying the compiled script.
+const DISCOUNT_DIVISOR: usize = 32;
+/// The fixed cost of looking up or storing a script.
+const ROW_COST: usize = 1024;
+
+/// The discounted scripts of the current record, with their loading costs.
+#[derive(Default)]
+pub(super) struct DiscountedScripts {
+    scripts: BTreeMap<ScriptDigest, (Rc<StoredScript>, usize)>,
+    cost: usize,
+}
+
+/// The scripts that one request calls.
+#[derive(Default)]
+pub(super) struct CalledScripts {
+    pub by_digest: BTreeMap<ScriptDigest, Rc<StoredScript>>,
+    /// The cost of the discounted scripts that this thread has to compile. It differs between
+    /// replicas.
+    pub uncached_cost: usize,
+}
+
+pub(super) struct ScriptStore<'s> {
+    pub rows: &'s mut Overlay,
+    pub group_keyspace: u32,
+    pub discounted: &'s mut DiscountedScripts,
+}
+
+impl ScriptStore<'_> {
+    /// Stores the sources that a request carries, and loads and charges the scripts that it calls.
+    /// Returns `None` if one is missing. Stops early if the request's budget is used up.
+    pub fn prepare(
+        &mut self,
+        data: &mut StagedData<'_>,
+        request: &Command<'_>,
+    ) -> Result<Option<CalledScripts>, StoreError> {
+        let mut called = CalledScripts::default();
+        // Storing a script pays for its first call.
+        let mut paid = BTreeMap::new();
+        for source in script_sources(request) {
+            if data.budget.rejection().is_some() {
+                break;
+            }
+            let (script, cost) = self.store(data, source)?;
+            paid.insert(script.digest, (cost, true));
+            called.by_digest.insert(script.digest, Rc::new(script));
+        }
+        for digest in redis_commands(request).filter_map(called_script) {
+            if data.budget.rejection().is_some() {
+                break;
+            }
+            let known = match paid.get_mut(digest) {
+                Some((_, is_first_call @ true)) => {
+                    *is_first_call = false;
+                    continue;
+                }
+                Some((cost, _)) => Some((called.by_digest[digest].clone(), *cost)),
+                None => self.load(data, digest)?,
+            };
+            let Some((script, cost)) = known else {
+                return Ok(None);
+            };
+            let cost = self
+                .discounted
+                .call_cost(&script, cost, &mut called.uncached_cost);
+            data.budget.charge_until_exceeded(cost);
+            called.by_digest.insert(*digest, script);
+        }
+        Ok(Some(called))
+    }
+
+    fn load(
+        &mut self,
+        data: &mut StagedData<'_>,
+        digest: &ScriptDigest,
+    ) -> Result<Option<(Rc<StoredScript>, usize)>, StoreError> {
+        if let Some(known) = self.discounted.scripts.get(digest) {
+            return Ok(Some(known.clone()));
+        }
+        data.budget.charge(ROW_COST);
+        let row = self.read(data, &source_key(digest))?;
+        Ok(row.map(|(cost, source)| {
+            (
+                Rc::new(StoredScript::restore(*digest, source)),
+                cost as u32 as usize,
+            )
+        }))
+    }
+
+    /// Compiles a script, and stores it unless that fails. Also returns the cost of loading it.
+    fn store(
+        &mut self,
+        data: &mut StagedData<'_>,
+        source: &[u8],
+    ) -> Result<(StoredScript, usize), StoreError> {
+        let mut cost = 0;
+        let script = StoredScript::compile(source, &mut |bytes| {
+            cost += bytes;
+            data.budget.charge_until_exceeded(bytes);
+            let may_continue =
+                data.budget.rejection().is_none() && data.budget.check_redis_call_limit().is_ok();
+            may_continue.then_some(()).ok_or(BUDGET_EXCEEDED)
+        });
+        data.budget.check_redis_call_limit()?;
+        if script.is_valid && self.add_to_directory(data, &script.digest, source.len())? {
+            self.rows
+                .put(&source_key(&script.digest), cost as u64, source);
+        }
+        Ok((script, cost))
+    }
+
+    /// Lists a script, and evicts as many others as necessary. Returns false if it was listed.
+    fn add_to_directory(
+        &mut self,
+        data: &mut StagedData<'_>,
+        digest: &ScriptDigest,
+        bytes: usize,
+    ) -> Result<bool, StoreError> {
+        let (_, directory) = self.read(data, DIRECTORY_KEY)?.unwrap_or_default();
+        data.budget.charge(ROW_COST + 2 * directory.len());
+        let entries = directory.chunks_exact(DIRECTORY_ENTRY_BYTES);
+        if entries.clone().any(|entry| entry.starts_with(digest)) {
+            return Ok(false);
+        }
+        let size = |entry| u32_at(entry, DIGEST_BYTES) as usize;
+        let mut total_bytes = bytes + entries.clone().map(size).sum::<usize>();
+        let mut kept = &directory[..];
+        for oldest in entries {
+            if kept.len() < SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES && total_bytes <= SOURCES_BYTES_MAX
+            {
+                break;
+            }
+            self.rows
+                .delete(&source_key(&oldest[..DIGEST_BYTES]), /* revision */ 0);
+            total_bytes -= size(oldest);
+            kept = &kept[DIRECTORY_ENTRY_BYTES..];
+        }
+        let directory = [kept, digest, &(bytes as u32).to_le_bytes()].concat();
+        self.rows.put(DIRECTORY_KEY, /* revision */ 0, &directory);
+        Ok(true)
+    }
+
+    fn read(
+        &mut self,
+        data: &mut StagedData<'_>,
+        key: &[u8],
+    ) -> Result<Option<(u64, Vec<u8>)>, StoreError> {
+        let current = data.fetch(self.rows.find(key), group_prefix(self.group_keyspace), key)?;
+        Ok(current
+            .stored(self.rows)
+            .map(|row| (row.revision, row.bytes.to_vec())))
+    }
+}
+
+impl DiscountedScripts {
+    /// Returns the charge for one call of a script whose loading costs `cost`.
+    fn call_cost(
+        &mut self,
+        script: &Rc<StoredScript>,
+        cost: usize,
+        uncached_cost: &mut usize,
+    ) -> usize {
+        if !self.scripts.contains_key(&script.digest) {
+            if !script.is_valid || self.cost + cost > DISCOUNTED_COST_MAX {
+                return cost;
+            }
+            self.cost += cost;
+            self.scripts.insert(script.digest, (script.clone(), cost));
+            if !script.is_cached() {
+                *uncached_cost += cost;
+            }
+        }
+        cost / DISCOUNT_DIVISOR
+    }
+}
+
+fn source_key(digest: &[u8]) -> Vec<u8> {
+    [SOURCE_TAG, digest].concat()
+}
+
+pub(in crate::store) fn is_valid_script_row(suffix: &[u8], bytes: &[u8]) -> bool {
+    match suffix.strip_prefix(SOURCE_TAG) {
+        Some(digest) => {
+            bytes.len() <= SCRIPT_BYTES_MAX && digest == eraft_redis::script_digest(bytes)
+        }
+        None => suffix == DIRECTORY_KEY && bytes.len() <= SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES,
+    }
+}

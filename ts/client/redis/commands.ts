@@ -1,0 +1,130 @@
+// The `redis` method of a client: turns words into a request, and its RESP2 reply into a value or an error.
+import { assertBytes, copyBytes, fromLatin1 } from '../../base/bytes.js';
+import { EraftError, type Outcome } from '../../base/errors.js';
+import { redisCommandSpec } from '../../proto/redis-commands.js';
+import { type AclScope, aclScopeOf } from '../../proto/redis-request.js';
+import type { Users } from '../admin/users.js';
+import type { RedisOptions, RedisReply } from '../key-value.js';
+import {
+  assertOptionsObject,
+  CALL_OPTION_NAMES,
+  validateFlag,
+  validateOptionNames,
+  validateSignal,
+  validateTimeout,
+} from '../options.js';
+import type { Args, RedisRequest } from './request.js';
+import type { RedisRequests } from './requests.js';
+import { RedisError } from './result.js';
+import { EVAL } from './scripts.js';
+import type { RequestSequence } from './sequence.js';
+
+const OPTION_NAMES = ['bytes', ...CALL_OPTION_NAMES];
+
+export class RedisCommands {
+  readonly #requests: RedisRequests;
+  readonly #sequence: RequestSequence;
+  readonly #users: Users;
+  readonly #timeoutMs: number;
+  /** The user's ACL scope. A node accepts the requests of a restricted user only if they carry it. */
+  #aclScope: Promise<AclScope | undefined> | undefined;
+
+  constructor(requests: RedisRequests, users: Users, timeoutMs: number) {
+    this.#requests = requests;
+    this.#sequence = requests.createSequence();
+    this.#users = users;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  async run(words: readonly unknown[], options?: RedisOptions): Promise<RedisReply> {
+    assertOptionsObject(options);
+    validateOptionNames('redis', options, OPTION_NAMES);
+    const asBytes = validateFlag(options?.bytes, 'bytes');
+    const signal = validateSignal(options);
+    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    const { args, keys } = parseCommand(words.map(encodeWord));
+    const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
+    const [reply = ''] = await this.#execute(request, /* mayRefreshScope */ true);
+    const value = decodeReply(fromLatin1(reply), asBytes);
+    if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
+    return value;
+  }
+
+  async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<string[]> {
+    this.#aclScope ??= this.#fetchAclScope(request);
+    const aclScope = this.#aclScope;
+    try {
+      return (await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0)).replies();
+    } catch (error) {
+      if (error instanceof RedisError) throw toEraftError(error.message, 'not-applied');
+      if (!mayRefreshScope || !EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;
+      // The user's rights may have changed.
+      if (this.#aclScope === aclScope) this.#aclScope = undefined;
+      return await this.#execute(request, /* mayRefreshScope */ false);
+    }
+  }
+
+  #fetchAclScope({ timeoutMs = this.#timeoutMs }: RedisRequest): Promise<AclScope | undefined> {
+    return this.#users.whoami({ timeoutMs }).then(
+      (rights) => (rights.admin ? undefined : aclScopeOf(rights)),
+      (error) => {
+        this.#aclScope = undefined;
+        throw error;
+      },
+    );
+  }
+}
+
+/** Copies the word, because a request is encoded again for each attempt. */
+function encodeWord(word: unknown): Buffer {
+  if (typeof word === 'number' || typeof word === 'bigint') return Buffer.from(String(word).replace('Infinity', 'inf'));
+  assertBytes(word, 'each word of a Redis command that is not a number');
+  return Buffer.from(word);
+}
+
+/** Checks the command's name and arity, and finds its keys. */
+function parseCommand(args: Args): { args: Args; keys: Args } {
+  const name = args[0]?.toString('utf8', 0, 32).toLowerCase() ?? '';
+  const isScript = name === 'eval' || name === 'eval_ro';
+  const spec = isScript ? { arity: -3, keys: scriptKeys } : redisCommandSpec(args);
+  if (spec === undefined)
+    throw toEraftError(
+      `ERR unknown command '${name}'. This method runs only commands on keys, EVAL and EVAL_RO`,
+      'not-applied',
+    );
+  if (spec.arity < 0 ? args.length < -spec.arity : args.length !== spec.arity)
+    throw toEraftError(`ERR wrong number of arguments for '${name}' command`, 'not-applied');
+  return { args: isScript ? args.with(0, EVAL[name]) : args, keys: spec.keys(args) };
+}
+
+function scriptKeys(args: Args): Args {
+  return args.slice(3, 3 + Math.max(0, Number(args[2]?.toString()) || 0));
+}
+
+function toEraftError(message: string, outcome: Outcome): EraftError {
+  // The specific codes promise that nothing was changed.
+  const prefix = outcome === 'not-applied' ? message.split(' ', 1)[0] : undefined;
+  if (prefix === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
+  return new EraftError(prefix === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
+}
+
+function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
+  let offset = 0;
+  const next = (): RedisReply => {
+    const lineEnd = reply.indexOf('\r', offset);
+    if (lineEnd < 0)
+      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the command was executed, but its reply is malformed');
+    const [type, line] = [String.fromCharCode(reply[offset] ?? 0), reply.toString('utf8', offset + 1, lineEnd)];
+    offset = lineEnd + 2;
+    if (type === '+') return line;
+    if (type === '-') return new Error(line);
+    const number = Number(line);
+    if (type === ':') return Number.isSafeInteger(number) ? number : BigInt(line);
+    if (number < 0) return null;
+    if (type === '*') return Array.from({ length: number }, next);
+    const bytes = reply.subarray(offset, offset + number);
+    offset += number + 2;
+    return asBytes ? copyBytes(bytes) : bytes.toString();
+  };
+  return next();
+}

@@ -1,0 +1,144 @@
+// A Redis request, and its encoding as commands of a write batch.
+import { fromLatin1 } from '../../base/bytes.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../../proto/command-batch.js';
+import { redisCommandSpec } from '../../proto/redis-commands.js';
+import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
+import { type Command, createCommand } from '../options.js';
+import type { RedisResult } from './result.js';
+import { DIGEST_BYTES, type ScriptDigests, storedSourceOf } from './scripts.js';
+import type { RequestSequence } from './sequence.js';
+
+export type Args = readonly Buffer[];
+
+/** One execution of a script or transaction. */
+export interface Execution<Result> {
+  /** The Raft group that executes it. */
+  readonly group: number;
+  /** True if it is a cross-shard transaction, which may have a log entry of its own. */
+  readonly isCrossShard: boolean;
+  readonly bytes: number;
+  /** The time after which it must not be submitted. */
+  readonly deadline: number;
+  submit(): Promise<Result>;
+}
+
+/** Commands that the state machine executes atomically. */
+export interface RedisRequest {
+  readonly commands: readonly Args[];
+  /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
+  readonly keys: Args;
+  readonly resp3: boolean;
+  /** The keys under WATCH, each with the version stamp (revision and expiry time) that it had when WATCH ran. */
+  readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
+  /** If true, the commands run only if all keys in `watched` are unchanged. */
+  readonly ifUnchanged?: boolean | undefined;
+  /**
+   * The key prefixes that the user may read and write. The whole request is rolled back if a command accesses another
+   * key.
+   */
+  readonly aclScope?: AclScope | undefined;
+  /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
+  readonly onWork?: (work: number) => void;
+  /** Decides when each execution, including retries, is submitted. Default: at once. */
+  readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
+  /** Keeps the request in order with others, even if it is postponed. */
+  readonly sequence?: RequestSequence;
+  readonly timeoutMs?: number;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** What varies between the executions of one request. */
+export interface Attempt {
+  /** The undeclared keys that earlier executions have needed, latest first. */
+  readonly discoveredKeys: Args;
+  /** The Unix time that the commands see. Zero selects the shard's own time. */
+  readonly timeMs: number;
+  /** True if the shard lacks one of the request's scripts. */
+  readonly includesSources: boolean;
+}
+
+export const DECLARED_KEYS_MAX = 16_000;
+
+/** Returns the size that the commands have in the Raft log, once the shard has stored their scripts. */
+export function encodedBytes(commands: readonly Args[]): number {
+  let bytes = listsBytes(commands);
+  for (const args of commands) bytes -= (storedSourceOf(args)?.length ?? DIGEST_BYTES) - DIGEST_BYTES;
+  return bytes;
+}
+
+const OTHER_READS = /^(eval_ro|script|watch|select|xlastid|keys|scan|dbsize)$/i;
+
+export function isReadOnly({ commands }: RedisRequest): boolean {
+  return commands.every(
+    (args) => redisCommandSpec(args)?.isWrite === false || OTHER_READS.test(args[0]?.toString('latin1') ?? ''),
+  );
+}
+
+/** Returns false for empty and oversized keys. They never exist and cannot be written. */
+export function isValidKey(key: Buffer): boolean {
+  return key.length > 0 && key.length <= LIMITS.keyBytesMax;
+}
+
+/**
+ * Encodes a request as one `redis` command with subcommands: `unchanged` checks the stamp of a watched key, and `uses`
+ * declares a key. The first key goes into the `redis` command itself, and selects the shard that executes it. It is the
+ * most recently discovered key, whose shard probably has further undeclared keys, or else the declared key that sorts
+ * last.
+ */
+export function encodeRequest(
+  { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
+  { discoveredKeys, timeMs, includesSources }: Attempt,
+  digests: ScriptDigests,
+  runId: Uint8Array,
+  isFollower: boolean,
+): Command[] {
+  const preamble = includesSources
+    ? [runId, ...new Set(commands.flatMap((args) => storedSourceOf(args) ?? []))]
+    : [runId];
+  const lists: (readonly Uint8Array[])[] = aclScope ? [aclScope.read, aclScope.write, preamble] : [preamble];
+  for (const args of commands) lists.push(digests.replaceSource(args));
+  const value = encodeLists(lists);
+  const subcommands: Command[] = [];
+  for (const [key, stamp] of watched)
+    subcommands.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
+  const declared = keysToDeclare(keys, subcommands.length, value.length);
+  const allKeys = discoveredKeys.length === 0 ? declared : [...discoveredKeys, ...declared];
+  const key = allKeys[0] ?? subcommands[0]?.key ?? SMALLEST_KEY;
+  if (allKeys.length > 1) for (const other of allKeys.slice(1)) subcommands.push(createCommand(COMMAND.uses, other));
+  const flags =
+    COMMAND_FLAG.preamble |
+    (isFollower ? COMMAND_FLAG.follower : 0) |
+    (resp3 ? COMMAND_FLAG.resp3 : 0) |
+    (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
+    (aclScope ? COMMAND_FLAG.aclScoped : 0);
+  // `parts` is the number of subcommands. `number` is a generic operand, here the script's current time.
+  const command = { kind: COMMAND.redis, flags, parts: subcommands.length, key, value, number: timeMs };
+  return subcommands.length === 0 ? [command] : [command, ...subcommands];
+}
+
+/**
+ * Returns the distinct keys in descending order. If they do not fit into a write batch, returns only the greatest and
+ * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
+ */
+function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
+  if (keys.length === 1 && keys.every(isValidKey)) return keys;
+  const unique = distinctKeysDescending(keys);
+  const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
+  // The 64 KiB are a margin for the rest of the batch.
+  const fits = subcommandCount + unique.length <= DECLARED_KEYS_MAX && bytes <= LIMITS.batchBytesMax - 64 * KiB;
+  return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
+}
+
+export function distinctKeysDescending(keys: Args): Args {
+  const sorted = keys.filter(isValidKey).sort((a, b) => compareKeys(b, a));
+  return sorted.filter((key, i) => i === 0 || compareKeys(key, sorted[i - 1] ?? key) !== 0);
+}
+
+/** Like `Buffer.compare`, whose native call costs more than comparing short keys here. */
+function compareKeys(a: Buffer, b: Buffer): number {
+  const length = Math.min(a.length, b.length);
+  if (length > 64) return Buffer.compare(a, b);
+  for (let i = 0; i < length; i++) if (a[i] !== b[i]) return (a[i] ?? 0) - (b[i] ?? 0);
+  return a.length - b.length;
+}

@@ -1,0 +1,119 @@
+// Sends Redis commands through the Raft log, to the state machine's interpreter (native/core/src/store/apply/redis.rs).
+// The Redis listener and the `redis` method of a client both use this.
+//
+// A request declares its keys in advance, because they determine which shards take part. A script may also use
+// undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
+// with that key declared.
+import { createHash } from 'node:crypto';
+import type { Clock, Random } from '../../base/clock.js';
+import { type Args, DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
+import { type RedisResult, throwRedisError } from './result.js';
+import { ScriptDigests } from './scripts.js';
+import { RequestSequence } from './sequence.js';
+import { Submission, type WritePath } from './submission.js';
+
+/** Limited, because a request is retried once for each undeclared key in another shard. */
+const UNDECLARED_KEYS_MAX = 64;
+
+export class RedisRequests {
+  /** True once a script has been retried because it used an undeclared key. */
+  hasSeenUndeclaredKeys = false;
+  /** The most recent pending retry of each script, by the SHA-1 of its source. */
+  readonly #retriesByScript = new Map<string, Promise<RedisResult>>();
+  readonly #path: WritePath;
+  readonly #clock: Clock;
+  readonly #random: Random | undefined;
+
+  constructor(path: Omit<WritePath, 'digests'>, clock: Clock, random: Random | undefined) {
+    this.#path = { ...path, digests: new ScriptDigests() };
+    this.#clock = clock;
+    this.#random = random;
+  }
+
+  createSequence(): RequestSequence {
+    return new RequestSequence({
+      now: () => this.#path.turn.now(),
+      timeoutMs: this.#path.timeoutMs,
+      random: this.#random,
+    });
+  }
+
+  /**
+   * Executes the request like any other write: exactly once, and in order with the other writes to its shard. If a
+   * script needs undeclared keys in other shards, it is retried with those keys added.
+   *
+   * @param timeMs - The Unix time, or zero for the shard's own. It is constant across retries, because a script may
+   *   derive keys from it.
+   */
+  run(request: RedisRequest, timeMs: number): Promise<RedisResult> {
+    return new Promise((resolve, reject) => {
+      const onResult = (result: RedisResult): void => {
+        const { missingKey } = result;
+        resolve(missingKey === undefined ? result : this.#discoverKeys(request, missingKey, timeMs));
+      };
+      this.#submit(request, /* discoveredKeys */ [], timeMs, onResult, reject);
+    });
+  }
+
+  async #discoverKeys(request: RedisRequest, missingKey: Buffer, timeMs: number): Promise<RedisResult> {
+    this.#validateKeyCount(request);
+    this.hasSeenUndeclaredKeys = true;
+    // Run the retries of one script one at a time. If the script derives keys from a counter, concurrent runs would
+    // keep changing the keys that it needs.
+    const deadline = this.#clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
+    const source = request.commands[0]?.[1] ?? ''; // the first argument of EVAL
+    const script = createHash('sha1').update(source).digest('hex');
+    const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
+    const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);
+    this.#retriesByScript.set(script, retry);
+    return await retry.finally(
+      () => this.#retriesByScript.get(script) === retry && this.#retriesByScript.delete(script),
+    );
+  }
+
+  async #retryWithDiscoveredKeys(
+    request: RedisRequest,
+    discoveredKeys: Buffer[],
+    timeMs: number,
+    deadline: number,
+  ): Promise<RedisResult> {
+    while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
+      if (this.#clock.now() > deadline)
+        throwRedisError(
+          'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
+        );
+      const result = await this.#runOnce(request, discoveredKeys, timeMs);
+      const { missingKey } = result;
+      if (missingKey === undefined) return result;
+      discoveredKeys.unshift(missingKey);
+    }
+    return throwRedisError(
+      `CROSSSLOT the script uses more than ${UNDECLARED_KEYS_MAX} undeclared keys in other shards, or declares too many keys; nothing was changed. Pass all keys in KEYS, at most ${DECLARED_KEYS_MAX}`,
+    );
+  }
+
+  /** Throws if the request has more keys than can be declared, unless they are all in one shard. */
+  #validateKeyCount({ keys }: RedisRequest): void {
+    if (keys.length <= DECLARED_KEYS_MAX) return;
+    const groups = new Set(keys.filter(isValidKey).map((key) => this.#path.shardMap.shardForKey(key).group));
+    if (groups.size > 1 && distinctKeysDescending(keys).length > DECLARED_KEYS_MAX)
+      throwRedisError(
+        `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
+      );
+  }
+
+  #runOnce(request: RedisRequest, discoveredKeys: Args, timeMs: number): Promise<RedisResult> {
+    return new Promise((resolve, reject) => this.#submit(request, discoveredKeys, timeMs, resolve, reject));
+  }
+
+  #submit(
+    request: RedisRequest,
+    discoveredKeys: Args,
+    timeMs: number,
+    resolve: (result: RedisResult) => void,
+    reject: (error: unknown) => void,
+  ): void {
+    const { sequence = this.createSequence() } = request;
+    sequence.add(new Submission(this.#path, sequence, request, discoveredKeys, timeMs, resolve, reject));
+  }
+}

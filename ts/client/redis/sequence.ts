@@ -1,0 +1,151 @@
+// A *request sequence* keeps the Redis requests of one connection in order although shards may *postpone* them. A shard
+// postpones a request, and changes nothing, if the log entry's cost budget is used up, if the reply does not fit into
+// the response, or if the shard lacks a script.
+//
+// Requests are submitted in *runs*, each with a random id. The first postponed request *halts* its run. Once all
+// requests of that run have returned, the postponed ones are submitted again in a new run.
+//
+// SAFETY: no request overtakes a postponed one in its shard.
+// Claim:   once a shard has postponed a request, it executes no later request of the same run.
+// Why:     the shard records the run as halted, and postpones the later requests too (store/apply/halted_runs.rs). A
+//          request that takes another route, after a split or through another coordinator, first waits in the
+//          dependency queue for the earlier responses, and is taken back there if its run has halted.
+// Tested:  test/redis/requests.test.ts
+import type { Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { generateSessionSecret } from '../../proto/command-batch.js';
+
+/** The most requests of one sequence that are in flight. */
+const WINDOW_MAX = 1_024;
+
+export interface Run {
+  readonly id: Uint8Array;
+  isHalted: boolean;
+}
+
+export interface SequencedRequest {
+  /** The request's position in its sequence. */
+  order: number;
+  /** The time after which the request is not submitted again, unless its sequence is making progress. */
+  readonly deadline: number;
+  /** True if `start` may delay the request. */
+  readonly isScheduled: boolean;
+  /**
+   * Submits the request, which must then lead to one call of `onFinished` or `onPostponed`.
+   *
+   * @param isFollower - True if earlier requests of the run are still in flight.
+   */
+  start(run: Run, isFollower: boolean): void;
+  reject(error: unknown): void;
+}
+
+interface RequestSequenceOptions {
+  readonly now: () => number;
+  readonly timeoutMs: number;
+  /** If undefined, the operating system's secure generator is used. */
+  readonly random: Random | undefined;
+}
+
+export class RequestSequence {
+  readonly #options: RequestSequenceOptions;
+  #run: Run | undefined;
+  /** The next requests to start, last first. All of them precede those in `#arrived`. */
+  #next: SequencedRequest[] = [];
+  #arrived: SequencedRequest[] = [];
+  #postponed: SequencedRequest[] = [];
+  #inFlight = 0;
+  /** The limit on `#inFlight`. It restarts at 1 after a halt, so that the same requests are not logged many times. */
+  #window = WINDOW_MAX;
+  #lastOrder = 0;
+  #progressedAt = Number.NEGATIVE_INFINITY;
+  #isStartScheduled = false;
+  #wasLastScheduled = false;
+  #isClosed = false;
+
+  constructor(options: RequestSequenceOptions) {
+    this.#options = options;
+  }
+
+  /** True if all requests have finished, so that a write outside the sequence cannot overtake one. */
+  get isIdle(): boolean {
+    return this.#inFlight === 0 && !this.#hasWaiting;
+  }
+
+  get #hasWaiting(): boolean {
+    return this.#next.length + this.#arrived.length + this.#postponed.length > 0;
+  }
+
+  get #canStart(): boolean {
+    return this.#inFlight < this.#window && this.#run?.isHalted !== true;
+  }
+
+  add(request: SequencedRequest): void {
+    request.order = ++this.#lastOrder;
+    if (this.#canStart && !this.#hasWaiting) this.#start(request);
+    else this.#arrived.push(request);
+  }
+
+  onFinished(wasExecuted: boolean): void {
+    this.#inFlight--;
+    if (wasExecuted && this.#window < WINDOW_MAX) this.#window++;
+    if (!this.#hasWaiting && this.#run?.isHalted !== true) return;
+    if (wasExecuted) this.#progressedAt = this.#options.now();
+    this.#scheduleStart();
+  }
+
+  /** The caller must have set `Run.isHalted`. */
+  onPostponed(request: SequencedRequest): void {
+    this.#inFlight--;
+    this.#postponed.push(request);
+    this.#scheduleStart();
+  }
+
+  /** Makes waiting requests fail instead of starting, because their replies would be lost. */
+  close(): void {
+    this.#isClosed = true;
+  }
+
+  #start(request: SequencedRequest): void {
+    this.#run ??= { id: generateSessionSecret(this.#options.random), isHalted: false };
+    this.#wasLastScheduled = request.isScheduled;
+    request.start(this.#run, this.#inFlight++ > 0);
+  }
+
+  /** Results arrive from within the write router, which must finish before it receives new writes. */
+  #scheduleStart(): void {
+    if (this.#isStartScheduled) return;
+    this.#isStartScheduled = true;
+    queueMicrotask(() => this.#startWaiting());
+  }
+
+  #startWaiting(): void {
+    const now = this.#options.now();
+    const isStalled = now > this.#progressedAt + this.#options.timeoutMs;
+    for (let request = this.#takeNext(); request !== undefined; request = this.#takeNext()) {
+      if (this.#isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
+      else this.#start(request);
+    }
+    this.#isStartScheduled = false;
+  }
+
+  /** Returns the request that may start now, if there is one. */
+  #takeNext(): SequencedRequest | undefined {
+    if (this.#run?.isHalted && this.#inFlight === 0) {
+      this.#next.push(...this.#postponed.splice(0).sort((a, b) => b.order - a.order));
+      this.#run = undefined;
+      this.#window = 1;
+    }
+    if (!this.#canStart) return undefined;
+    if (this.#next.length === 0) this.#next = this.#arrived.splice(0).reverse();
+    // A script queue holds back new commands by pausing the connection, which does not stop the requests here.
+    if (this.#inFlight > 0 && this.#wasLastScheduled && !this.#next.at(-1)?.isScheduled) return undefined;
+    return this.#next.pop();
+  }
+}
+
+function notExecutedError(): EraftError {
+  return new EraftError(
+    'ERAFT_OVERLOADED',
+    'the command timed out waiting for other commands of its connection or shard; nothing was changed. Retry it',
+  );
+}

@@ -1,0 +1,48 @@
+// Encodes the value of a `redis` command, which proto/command.fbs describes: a list of an optional ACL scope, a
+// preamble, and the Redis commands. Each item of a list has a u32 length.
+import { putU32 } from './integers.js';
+import { prefixToBytes, type Rights } from './users.js';
+
+type List = readonly Uint8Array[];
+
+/**
+ * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
+ * them.
+ */
+export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
+
+/** A writable prefix is also readable. */
+export function aclScopeOf(rights: Pick<Rights, 'read' | 'write'>): AclScope {
+  const write = rights.write.map(prefixToBytes);
+  return { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+}
+
+/** Up to this length, a loop copies faster than `TypedArray.set`. */
+const SHORT_ITEM_BYTES_MAX = 16;
+
+/** Returns the size of the result of `encodeLists`. */
+export function listsBytes(lists: readonly List[]): number {
+  let bytes = 4 * lists.length;
+  for (const list of lists) for (const item of list) bytes += 4 + item.length;
+  return bytes;
+}
+
+/** Encodes a list of lists. */
+export function encodeLists(lists: readonly List[]): Buffer {
+  const out = Buffer.allocUnsafe(listsBytes(lists));
+  let offset = 0;
+  for (const list of lists) {
+    const start = offset;
+    offset += 4;
+    for (const item of list) {
+      const { length } = item;
+      putU32(out, offset, length);
+      offset += 4;
+      if (length > SHORT_ITEM_BYTES_MAX) out.set(item, offset);
+      else for (let i = 0; i < length; i++) out[offset + i] = item[i] ?? 0;
+      offset += length;
+    }
+    putU32(out, start, offset - start - 4);
+  }
+  return out;
+}
