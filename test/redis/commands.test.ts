@@ -94,7 +94,7 @@ redisTest('a limit that Redis does not have aborts the whole transaction or scri
     await assert.rejects(redis.eval(script, 0, ...command), /^ReplyError: ERR /);
   }
   await assert.rejects(redis.eval(script, 0, 'select', 1), /^ReplyError: ERR /);
-  await assert.rejects(redis.multi().set('a', 1).eval(' '.repeat(65_537), 0).exec(), /^ReplyError: ERR /);
+  await assert.rejects(redis.multi().set('a', 1).eval(' '.repeat(524_289), 0).exec(), /^ReplyError: ERR /);
   for (const script of [
     `return pcall(cjson.decode, '${'['.repeat(200)}${']'.repeat(200)}')`,
     'local t = {} for i = 1, 200 do t = {t} end return pcall(cjson.encode, t)',

@@ -129,37 +129,28 @@ redisTest('FLUSHDB deletes more than 100,000 keys on its own, and names that lim
   assert.deepEqual([await redis.flushdb(), await redis.dbsize()], ['OK', 0]);
 });
 
-redisTest('limits count the source of a script, not the few bytes of its EVALSHA', async ({ redis }) => {
-  const tooLarge = 'return 1 --'.padEnd(65 * 1024, 'x');
+redisTest('the size of a source is limited, but does not count for each call', async ({ redis }) => {
+  const tooLarge = 'return 1 --'.padEnd(513 * 1024, 'x');
   await assert.rejects(redis.script('LOAD', tooLarge));
   assert.deepEqual(await redis.script('EXISTS', createHash('sha1').update(tooLarge).digest('hex')), [0]);
   const sha1 = String(await redis.script('LOAD', 'return redis.call("incr", "n") --'.padEnd(64 * 1024, 'x')));
   const transaction = redis.multi();
   for (let i = 0; i < 100; i++) transaction.evalsha(sha1, 0);
-  await assert.rejects(transaction.exec(), /EXECABORT/);
-  // A pipeline of that size waits for its earlier commands instead.
-  const counts = await Promise.all(Array.from({ length: 100 }, () => redis.evalsha(sha1, 0)));
-  assert.equal(counts.at(-1), 100);
+  assert.deepEqual((await transaction.exec())?.at(-1), [null, 100]);
 });
 
-redisTest(
-  'after a script has used up its budget, only large requests of the same log entry are rejected',
-  async ({ port }) => {
-    const expensive = `eval "local s = ('x'):rep(1e4) while true do s = s .. s end" 0`;
-    // The node runs the commands of one pipeline together, unless its time slice ends between them.
-    for (;;) {
-      const replies = await sendInlineCommands(port, expensive, expensive, 'eval "return 7" 0', 'append a ""');
-      assert.match(replies, / :7 :0$/);
-      if (replies.includes('-TRYAGAIN')) break;
-    }
-  },
-);
+redisTest('a script that uses up its budget does not make later requests fail', async ({ port }) => {
+  const expensive = `eval "local s = ('x'):rep(1e4) while true do s = s .. s end" 0`;
+  const replies = await sendInlineCommands(port, expensive, expensive, 'eval "return 7" 0', 'append a ""');
+  assert.match(replies, /^-ERR .* -ERR .* :7 :0$/);
+});
 
 redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
   // The budget covers compiling this script once, but not twice.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;
   assert.equal(await redis.eval(source, 0), 1);
   await assert.rejects(redis.multi().eval(source, 0).eval(source, 0).exec(), OVER_BUDGET);
+  await assert.rejects(redis.multi().script('LOAD', source).script('LOAD', source).exec(), OVER_BUDGET);
 });
 
 /**

@@ -43,7 +43,7 @@ export const LIMITS = {
   sessionWindow: 256,
   /**
    * The maximum size of the result that a session stores for a batch, to answer a retry. A larger result is not
-   * available to a retry. The `results` of transactions do not count.
+   * available to a retry. The `results` of transactions do not count, and the replies to Redis writes may have 1.25 MiB.
    */
   sessionResultBytesMax: 64 * KiB,
   /** The maximum number of keys that one command deletes. `deleteRange` deletes a larger range in several steps. */

@@ -40,7 +40,10 @@ export interface RedisRequest {
   readonly aclScope?: AclScope | undefined;
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
-  /** Decides when each execution, including retries, is submitted. Default: at once. */
+  /**
+   * Decides when each execution is submitted. Default: at once. A request without an `aclScope` is a single command and
+   * usually cheap, so it is scheduled only once its sequence has been halted.
+   */
   readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
   /** Keeps the request in order with others, even if it is postponed. */
   readonly sequence?: RequestSequence;

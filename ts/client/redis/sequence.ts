@@ -28,14 +28,13 @@ export interface SequencedRequest {
   order: number;
   /** The time after which the request is not submitted again, unless its sequence is making progress. */
   readonly deadline: number;
-  /** True if `start` may delay the request. */
-  readonly isScheduled: boolean;
   /**
    * Submits the request, which must then lead to one call of `onFinished` or `onPostponed`.
    *
    * @param isFollower - True if earlier requests of the run are still in flight.
+   * @param hasWaited - True if the request was postponed, or has waited behind others.
    */
-  start(run: Run, isFollower: boolean): void;
+  start(run: Run, isFollower: boolean, hasWaited: boolean): void;
   reject(error: unknown): void;
 }
 
@@ -59,7 +58,8 @@ export class RequestSequence {
   #lastOrder = 0;
   #progressedAt = Number.NEGATIVE_INFINITY;
   #isStartScheduled = false;
-  #wasLastScheduled = false;
+  /** The request that has started, but still waits for its scheduler. No other may start meanwhile. */
+  #delayed: SequencedRequest | undefined;
   #isClosed = false;
 
   constructor(options: RequestSequenceOptions) {
@@ -76,13 +76,23 @@ export class RequestSequence {
   }
 
   get #canStart(): boolean {
-    return this.#inFlight < this.#window && this.#run?.isHalted !== true;
+    return this.#inFlight < this.#window && this.#run?.isHalted !== true && this.#delayed === undefined;
   }
 
   add(request: SequencedRequest): void {
     request.order = ++this.#lastOrder;
-    if (this.#canStart && !this.#hasWaiting) this.#start(request);
+    if (this.#canStart && !this.#hasWaiting) this.#start(request, /* hasWaited */ false);
     else this.#arrived.push(request);
+  }
+
+  beginDelay(request: SequencedRequest): void {
+    this.#delayed = request;
+  }
+
+  endDelay(request: SequencedRequest): void {
+    if (this.#delayed !== request) return;
+    this.#delayed = undefined;
+    if (this.#hasWaiting) this.#scheduleStart();
   }
 
   onFinished(wasExecuted: boolean): void {
@@ -105,10 +115,9 @@ export class RequestSequence {
     this.#isClosed = true;
   }
 
-  #start(request: SequencedRequest): void {
+  #start(request: SequencedRequest, hasWaited: boolean): void {
     this.#run ??= { id: generateSessionSecret(this.#options.random), isHalted: false };
-    this.#wasLastScheduled = request.isScheduled;
-    request.start(this.#run, this.#inFlight++ > 0);
+    request.start(this.#run, this.#inFlight++ > 0, hasWaited);
   }
 
   /** Results arrive from within the write router, which must finish before it receives new writes. */
@@ -123,7 +132,7 @@ export class RequestSequence {
     const isStalled = now > this.#progressedAt + this.#options.timeoutMs;
     for (let request = this.#takeNext(); request !== undefined; request = this.#takeNext()) {
       if (this.#isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
-      else this.#start(request);
+      else this.#start(request, /* hasWaited */ true);
     }
     this.#isStartScheduled = false;
   }
@@ -137,8 +146,6 @@ export class RequestSequence {
     }
     if (!this.#canStart) return undefined;
     if (this.#next.length === 0) this.#next = this.#arrived.splice(0).reverse();
-    // A script queue holds back new commands by pausing the connection, which does not stop the requests here.
-    if (this.#inFlight > 0 && this.#wasLastScheduled && !this.#next.at(-1)?.isScheduled) return undefined;
     return this.#next.pop();
   }
 }

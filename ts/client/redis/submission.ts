@@ -69,22 +69,19 @@ export class Submission implements SequencedRequest, Attempt {
     this.deadline = this.#newDeadline();
   }
 
-  get isScheduled(): boolean {
-    return this.#request.schedule !== undefined;
-  }
-
-  start(run: Run, isFollower: boolean): void {
+  start(run: Run, isFollower: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
-    const { schedule } = this.#request;
+    const { schedule, aclScope } = this.#request;
     const commands = encodeRequest(this.#request, this, digests, run.id, isFollower);
     const onResult: OnResult = (result) => this.#onResult(result);
     const onError: OnError = (error) => this.#onError(error);
-    if (schedule === undefined) {
+    if (schedule === undefined || (aclScope === undefined && !hasWaited)) {
       this.#submit(commands, run, onResult, onError);
       return;
     }
     const groups = commands.map(({ key }) => shardMap.shardForKey(key).group);
     const [group = 0] = groups;
+    this.#sequence.beginDelay(this);
     schedule({
       group,
       isCrossShard: groups.some((other) => other !== group),
@@ -99,6 +96,7 @@ export class Submission implements SequencedRequest, Attempt {
   }
 
   #submit(commands: readonly Command[], run: Run, onResult: OnResult, onError: OnError): void {
+    this.#sequence.endDelay(this);
     const { signal, onWork } = this.#request;
     const resolve: OnResult = (result) => {
       if (result.isPostponed) run.isHalted = true;
@@ -126,6 +124,7 @@ export class Submission implements SequencedRequest, Attempt {
   }
 
   #onError(cause: unknown): void {
+    this.#sequence.endDelay(this);
     this.#sequence.onFinished(/* wasExecuted */ false);
     const isInDoubt = EraftError.is(cause) && cause.outcome === 'unknown' && cause.code !== 'ERAFT_ABORTED';
     if (isInDoubt && cause.code !== 'ERAFT_CLOSED' && isReadOnly(this.#request))

@@ -154,8 +154,7 @@ export class Session implements Subscriber {
     // The fields are listed because spreading the request is several times slower.
     const { commands, keys, resp3, watched, ifUnchanged, aclScope } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
-    // Only scripts and transactions have an `aclScope`.
-    const fairShare = aclScope && caller?.fairShare;
+    const fairShare = caller?.fairShare;
     const schedule: RedisRequest['schedule'] =
       fairShare && ((execution) => this.#scriptQueues.get(fairShare, execution).run(execution, connection));
     const onWork = (work: number): void => caller?.chargeWork(work);

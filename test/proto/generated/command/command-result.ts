@@ -33,6 +33,9 @@ import * as flatbuffers from 'flatbuffers';
  * RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
  * the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
  *
+ * A Redis request also has status 4 if its reply does not fit, if an earlier request of its run had that status, or if
+ * the shard lacks one of its scripts. In the last case, `number` is negated.
+ *
  * Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
  *
  * ```text

@@ -16,8 +16,10 @@ import * as flatbuffers from 'flatbuffers';
  *       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
  *       its own batch. See docs/internals/log-format.md.
  * flags: bit 0: return the previous entry (put and delete, outside transactions).
+ *               Earlier requests of the same run are in flight (redis).
  *        bit 1: delete from the end of the range (deleteRange with a limit).
  *               Return the result (append, delete and increment inside transactions).
+ *               The value has a preamble (redis).
  *        bit 2: reply in RESP3 (redis).
  *        bit 3: do nothing if a watched key has changed (redis).
  *        bit 4: the value starts with an ACL scope (redis).
@@ -49,7 +51,8 @@ import * as flatbuffers from 'flatbuffers';
  * deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
  * redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
  *                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
- *                lists of at most 64 prefixes each, for readable and for writable keys.
+ *                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
+ *                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
  * uses:          names another key that must be in the shard.
  * unchanged:     the value is the version of the key that WATCH returned.
  * users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
