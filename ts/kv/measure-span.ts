@@ -37,7 +37,11 @@ export function measureSpan(
         return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
       if (end === start) return resolve(undefined);
       const result = Buffer.from(buffer.subarray(start, end));
-      resolve({ bytes: result.readUInt32LE(0), keys: result.readUInt32LE(4), lastKey: toLatin1(result.subarray(8)) });
+      resolve({
+        bytes: Number(result.readBigUInt64LE(0)),
+        keys: result.readUInt32LE(8),
+        lastKey: toLatin1(result.subarray(12)),
+      });
     });
     try {
       stateMachine.measureSize(group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));

@@ -16,6 +16,8 @@ import { malformed, readU64, TableReader } from './table-reader.js';
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 
 const CHANGE_HEADER_BYTES = 24;
+/** The other bits of a change's kind hold the type of its value, and `HAS_TTL`. */
+const KIND_MASK = 0xf;
 /** A flag in a change's kind: a TTL follows the value. */
 const HAS_TTL = 0x80;
 const TTL_BYTES = 8;
@@ -145,7 +147,7 @@ export class ChangeReader {
   }
 
   get kind(): number {
-    return (this.#body[this.#headerStart] ?? 0) & ~HAS_TTL;
+    return (this.#body[this.#headerStart] ?? 0) & KIND_MASK;
   }
 
   /** The remaining time to live, for a put of a key that has one. */

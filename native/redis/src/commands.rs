@@ -5,6 +5,7 @@
 //! `Event`, which selects the keyspace notification that subscribers receive.
 
 use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name, validate_db_index};
+use super::collection::{copy_value, delete_if_exists};
 use super::expiry::{self, TimeUnit};
 use super::{Event, RedisResult, Reply, Request, command_error, glob, strings};
 
@@ -28,7 +29,7 @@ pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) ->
         ("get", [key]) => strings::get(request, key),
         ("mget", [_, ..]) => args
             .iter()
-            .map(|key| strings::get(request, key))
+            .map(|key| strings::get_if_string(request, key))
             .collect::<RedisResult<_>>()
             .map(Reply::Array),
         // `value_or_empty` returns (value, expiry time).
@@ -67,7 +68,10 @@ pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) ->
             count_and_maybe_delete(request, args, /* should_delete */ false)
         }
         ("type", [key]) => Ok(Reply::status(
-            request.keys.get(key)?.map_or("none", |_| "string"),
+            request
+                .keys
+                .get(key)?
+                .map_or("none", |entry| entry.value_type.name()),
         )),
         ("rename", [from, to]) => {
             rename(request, from, to, /* overwrite */ true).map(|_| Reply::ok())
@@ -100,7 +104,7 @@ pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) ->
 /// Executes the commands that name no key, and rejects any call that `dispatch` did not match.
 fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> RedisResult {
     match (name, args) {
-        ("keys", [pattern]) => matching_keys(request, pattern).map(Reply::Array),
+        ("keys", [pattern]) => matching_keys(request, pattern, None).map(Reply::Array),
         ("scan", [_cursor, options @ ..]) => scan(request, options),
         ("dbsize", []) => Ok(Reply::count(request.keys.list(b"")?.len())),
         ("flushdb" | "flushall", [mode]) if !matches!(&*lowercase_name(mode), "sync" | "async") => {
@@ -144,7 +148,9 @@ fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> Re
         {
             command_error("Wrong number of args calling Redis command from script")
         }
-        _ => command_error("Unknown Redis command called from script"),
+        _ => command_error(format!(
+            "Unknown Redis command called from script: '{name}'"
+        )),
     }
 }
 
@@ -156,12 +162,10 @@ fn count_and_maybe_delete(
 ) -> RedisResult {
     let mut count = 0;
     for key in keys {
-        if request.keys.get(key)?.is_some() {
-            count += 1;
-            if should_delete {
-                request.keys.delete(key, Event::Plain)?;
-            }
-        }
+        count += i64::from(match should_delete {
+            true => delete_if_exists(request, key, Event::Plain)?,
+            false => request.keys.get(key)?.is_some(),
+        });
     }
     Ok(Reply::Integer(count))
 }
@@ -175,7 +179,7 @@ fn rename(request: &mut Request<'_>, from: &[u8], to: &[u8], overwrite: bool) ->
         return Ok(false);
     }
     request.keys.delete(from, Event::RenameFrom)?;
-    request.put(to, &entry.value, entry.expires, Event::RenameTo)?;
+    copy_value(request, &entry, from, to, Event::RenameTo)?;
     Ok(true)
 }
 
@@ -197,20 +201,27 @@ fn copy(request: &mut Request<'_>, from: &[u8], to: &[u8], options: &[&[u8]]) ->
     }
     match request.keys.get(from)? {
         Some(entry) if overwrite || request.keys.get(to)?.is_none() => {
-            request.put(to, &entry.value, entry.expires, Event::CopyTo)?;
+            copy_value(request, &entry, from, to, Event::CopyTo)?;
             Ok(true)
         }
         _ => Ok(false),
     }
 }
 
-fn matching_keys(request: &mut Request<'_>, pattern: &[u8]) -> RedisResult<Vec<Reply>> {
+fn matching_keys(
+    request: &mut Request<'_>,
+    pattern: &[u8],
+    type_name: Option<&str>,
+) -> RedisResult<Vec<Reply>> {
     let prefix = glob::literal_prefix(pattern);
     let (pattern_suffix, mut matches) = (&pattern[prefix.len()..], Vec::new());
     for key in request.keys.list(prefix)? {
         // Charge the cost budget for the match.
         request.keys.charge(key.len() * pattern_suffix.len())?;
-        if glob::matches(pattern_suffix, &key[prefix.len()..]) {
+        if glob::matches(pattern_suffix, &key[prefix.len()..])
+            && (type_name.is_none()
+                || request.keys.get(&key)?.map(|entry| entry.value_type.name()) == type_name)
+        {
             matches.push(Reply::Bulk(key));
         }
     }
@@ -219,20 +230,16 @@ fn matching_keys(request: &mut Request<'_>, pattern: &[u8]) -> RedisResult<Vec<R
 
 /// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
 fn scan(request: &mut Request<'_>, options: &[&[u8]]) -> RedisResult {
-    let (mut pattern, mut type_filter_matches) = (&b"*"[..], true);
+    let (mut pattern, mut type_name) = (&b"*"[..], None);
     for option in options.chunks(2) {
         match (lowercase_name(option[0]).as_str(), option.get(1)) {
             ("match", Some(value)) => pattern = value,
-            ("type", Some(value)) => type_filter_matches = lowercase_name(value) == "string",
+            ("type", Some(value)) => type_name = Some(lowercase_name(value)),
             ("count", Some(value)) if integer(value)? > 0 => {}
             _ => return command_error(SYNTAX_ERROR),
         }
     }
-    let keys = if type_filter_matches {
-        matching_keys(request, pattern)?
-    } else {
-        Vec::new()
-    };
+    let keys = matching_keys(request, pattern, type_name.as_deref())?;
     Ok(Reply::Array(vec![
         // Cursor 0 tells the client that the scan is complete.
         Reply::Bulk("0".into()),

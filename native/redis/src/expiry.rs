@@ -154,7 +154,7 @@ pub(super) fn persist(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
 
 /// Implements GETEX: returns the value, and optionally sets or clears its TTL.
 pub(super) fn get_ex(request: &mut Request<'_>, key: &[u8], options: &[&[u8]]) -> RedisResult {
-    let old = request.keys.get(key)?;
+    let old = request.get_string(key)?;
     let option = lowercase_name(options.first().copied().unwrap_or_default());
     match (options, TimeUnit::from_option(&option)) {
         ([], _) => {}

@@ -12,6 +12,8 @@
 //! `ts/server/redis` handles client connections.
 
 mod arguments;
+#[allow(dead_code)]
+mod collection;
 mod commands;
 mod error;
 mod expiry;
@@ -24,8 +26,10 @@ mod run;
 mod script;
 mod stored_script;
 mod strings;
+mod value_type;
 
 pub use arguments::{KEY_BYTES_MAX, SCRIPT_BYTES_MAX, VALUE_BYTES_MAX};
+pub use collection::{MALFORMED, PAGE_BYTES_MAX, next_page, page_bytes};
 use error::command_error;
 pub use error::{BUDGET_EXCEEDED, RedisError, RedisResult};
 pub use number::parse_number;
@@ -33,6 +37,7 @@ pub use reply::Reply;
 pub use request::{Entry, Event, KeyAccess, Request};
 pub use run::run;
 pub use stored_script::{ScriptDigest, StoredScript, script_digest};
+pub use value_type::ValueType;
 
 /// The private decoders that `native/fuzz` tests.
 #[doc(hidden)]

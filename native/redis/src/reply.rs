@@ -4,6 +4,8 @@ use std::io::Write;
 
 pub enum Reply {
     Null,
+    /// Differs from `Null` only in RESP2.
+    NullArray,
     Status(Vec<u8>),
     Error(Vec<u8>),
     Integer(i64),
@@ -32,8 +34,9 @@ impl Reply {
 
     pub fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
-            Reply::Null if resp3 => write_line(b'_', b"", out),
+            Reply::Null | Reply::NullArray if resp3 => write_line(b'_', b"", out),
             Reply::Null => write_number('$', -1, out),
+            Reply::NullArray => write_number('*', -1, out),
             Reply::Status(text) => write_line(b'+', text, out),
             Reply::Error(text) => write_line(b'-', text, out),
             Reply::Integer(integer) => write_number(':', *integer, out),

@@ -1,10 +1,14 @@
 //! What a command can access: the stored keys, and the request's time and cost budget.
 
+use std::ops::Range;
+
 use super::arguments::validate_key_value;
-use super::{RedisResult, Reply};
+use super::{RedisError, RedisResult, Reply, ValueType};
 
 /// A key's value and metadata (not a Raft log entry).
 pub struct Entry {
+    pub value_type: ValueType,
+    /// A string, or the header of a collection.
     pub value: Vec<u8>,
     /// The shard's command counter at the time the value was last written, like etcd's
     /// `mod_revision`.
@@ -32,6 +36,51 @@ pub enum Event {
     RenameTo,
     CopyTo,
     Persist,
+    /// A change that has no notification, such as XACK.
+    Silent,
+    MoveFrom,
+    MoveTo,
+    SetBit,
+    SortStore,
+    HSet,
+    HDel,
+    HIncrBy,
+    HIncrByFloat,
+    LPush,
+    RPush,
+    LPop,
+    RPop,
+    LInsert,
+    LSet,
+    LRem,
+    LTrim,
+    SAdd,
+    SRem,
+    SPop,
+    SInterStore,
+    SUnionStore,
+    SDiffStore,
+    ZAdd,
+    ZIncr,
+    ZRem,
+    ZPopMin,
+    ZPopMax,
+    ZRemRangeByRank,
+    ZRemRangeByScore,
+    ZRemRangeByLex,
+    ZRangeStore,
+    ZInterStore,
+    ZUnionStore,
+    ZDiffStore,
+    XAdd,
+    XDel,
+    XTrim,
+    XSetId,
+    XGroupCreate,
+    XGroupSetId,
+    XGroupDestroy,
+    XGroupCreateConsumer,
+    XGroupDelConsumer,
 }
 
 /// A request's access to the stored keys.
@@ -56,6 +105,31 @@ pub trait KeyAccess {
         expires: Option<u64>,
         event: Event,
     ) -> RedisResult<()>;
+    fn put_collection(
+        &mut self,
+        key: &[u8],
+        value_type: ValueType,
+        header: &[u8],
+        expires: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()>;
+    /// Returns a page of the collection at `key`, whose header the command must have read or be
+    /// about to write. An absent page is empty.
+    fn page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]>;
+    fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()>;
+    /// Replaces a part of a page that the command has read.
+    fn splice_page(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        range: Range<usize>,
+        bytes: &[u8],
+    ) -> RedisResult<()>;
+    fn delete_page(&mut self, key: &[u8], number: u64) -> RedisResult<()> {
+        self.put_page(key, number, &[])
+    }
+    /// Returns the revision of the request, which seeds commands such as SPOP.
+    fn revision(&self) -> u64;
     /// Deletes a key, which must exist.
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
     /// Sets or clears the expiry time of a key, which must exist.
@@ -73,6 +147,8 @@ pub struct Request<'k> {
     /// The Unix time at which a node received the request, by the cluster's clocks. It is part of
     /// the log entry, so all replicas use the same value for TIME and for absolute expiry times.
     pub received_at_ms: i64,
+    /// Selects the shape of some replies. In a script, it follows `redis.setresp`.
+    pub resp3: bool,
 }
 
 /// Returns a stored key's value as a bulk string, or null if the key does not exist.
@@ -93,6 +169,24 @@ impl Request<'_> {
             [entry.revision, entry.expires.map_or(0, shard_time)]
         });
         Ok(revision_and_expiry.map(u64::to_le_bytes).concat())
+    }
+
+    /// Reads a key, and fails with WRONGTYPE if it has another type.
+    pub(super) fn get_of_type(
+        &mut self,
+        key: &[u8],
+        value_type: ValueType,
+    ) -> RedisResult<Option<Entry>> {
+        match self.keys.get(key)? {
+            Some(entry) if entry.value_type != value_type => Err(RedisError::Error(
+                "WRONGTYPE Operation against a key holding the wrong kind of value".into(),
+            )),
+            entry => Ok(entry),
+        }
+    }
+
+    pub(super) fn get_string(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
+        self.get_of_type(key, ValueType::String)
     }
 
     /// Validates the key and the value's size, and then writes them.

@@ -43,16 +43,17 @@ pub(super) fn eval(
     request
         .keys
         .charge(lua::startup_cost(digest.map_or(source, |_| shebang)))?;
+    let is_client_resp3 = std::mem::take(&mut request.resp3);
     let mut script = Script {
         request,
         source,
         input: [key_names, args],
         is_read_only: is_read_only || no_writes,
-        resp3: false,
         reply: Reply::Null,
     };
-    lua::run(code, digest, &mut script)?;
-    Ok(script.reply)
+    let result = lua::run(code, digest, &mut script);
+    script.request.resp3 = is_client_resp3;
+    result.map(|()| script.reply)
 }
 
 /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The source is
@@ -110,8 +111,6 @@ struct Script<'s, 'k> {
     /// KEYS and ARGV.
     input: [&'s [&'s [u8]]; 2],
     is_read_only: bool,
-    /// True after `redis.setresp(3)`.
-    resp3: bool,
     reply: Reply,
 }
 
@@ -134,7 +133,9 @@ impl ScriptHost for Script<'_, '_> {
                 let has_failed = Value::Boolean(matches!(reply, Reply::Error(_)));
                 return Ok(vec![self.reply_to_lua(reply), has_failed]);
             }
-            (b"setresp", [Value::Number(version @ (2.0 | 3.0))]) => self.resp3 = *version == 3.0,
+            (b"setresp", [Value::Number(version @ (2.0 | 3.0))]) => {
+                self.request.resp3 = *version == 3.0
+            }
             (b"setresp", _) => return lua::script_error("RESP version must be 2 or 3."),
             (b"return", [value]) => self.reply = self.lua_to_reply(value)?,
             (b"fail", [Value::Text(message)]) => {
@@ -168,8 +169,8 @@ impl Script<'_, '_> {
     fn reply_to_lua(&self, reply: Reply) -> Value<'static> {
         let field = |name: &str, text| Value::Table(vec![(Value::text(name), Value::text(text))]);
         match reply {
-            Reply::Null if self.resp3 => Value::Nil,
-            Reply::Null => Value::Boolean(false),
+            Reply::Null | Reply::NullArray if self.request.resp3 => Value::Nil,
+            Reply::Null | Reply::NullArray => Value::Boolean(false),
             Reply::Boolean(boolean) => Value::Boolean(boolean),
             Reply::Status(text) => field("ok", text),
             Reply::Error(text) => field("err", text),
@@ -184,7 +185,7 @@ impl Script<'_, '_> {
 
     fn lua_to_reply(&mut self, value: &Value<'_>) -> RedisResult {
         Ok(match value {
-            Value::Boolean(boolean) if self.resp3 => Reply::Boolean(*boolean),
+            Value::Boolean(boolean) if self.request.resp3 => Reply::Boolean(*boolean),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Number(number) => Reply::Integer(*number as i64),
             Value::Text(text) => Reply::Bulk(self.copy_charged(text)?),

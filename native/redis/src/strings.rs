@@ -7,7 +7,7 @@
 use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
 use super::expiry::{self, TimeUnit};
 use super::request::value_or_null;
-use super::{Event, RedisResult, Reply, Request, command_error};
+use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 /// The maximum number of decimal places in the result of INCRBYFLOAT.
 const DECIMALS_MAX: usize = 17;
@@ -49,7 +49,15 @@ fn parse_set_options<'w>(args: &[&'w [u8]]) -> RedisResult<[ChosenOption<'w>; 3]
 }
 
 pub(super) fn get(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
-    request.keys.get(key).map(value_or_null)
+    request.get_string(key).map(value_or_null)
+}
+
+/// Implements one key of MGET, for which a collection counts as absent.
+pub(super) fn get_if_string(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
+    let entry = request.keys.get(key)?;
+    Ok(value_or_null(
+        entry.filter(|entry| entry.value_type == ValueType::String),
+    ))
 }
 
 /// Returns a key's value and expiry time. A missing key has an empty value.
@@ -65,7 +73,7 @@ fn value_or(
     key: &[u8],
     default_value: &[u8],
 ) -> RedisResult<(Vec<u8>, Option<u64>)> {
-    let entry = request.keys.get(key)?;
+    let entry = request.get_string(key)?;
     Ok(entry.map_or_else(
         || (default_value.to_vec(), None),
         |entry| (entry.value, entry.expires),
@@ -97,8 +105,10 @@ pub(super) fn set(
     let skips_read = condition.is_empty() && get_option.is_empty() && !keeps_ttl && !is_expired;
     let old = if skips_read {
         None
-    } else {
+    } else if get_option.is_empty() && !condition.starts_with("if") {
         request.keys.get(key)?
+    } else {
+        request.get_string(key)?
     };
     let is_equal = old
         .as_ref()
@@ -157,7 +167,7 @@ pub(super) fn set_many(
 }
 
 pub(super) fn get_del(request: &mut Request<'_>, key: &[u8]) -> RedisResult {
-    let old = request.keys.get(key)?;
+    let old = request.get_string(key)?;
     if old.is_some() {
         request.keys.delete(key, Event::Plain)?;
     }
@@ -177,8 +187,7 @@ pub(super) fn delete_if(
         _ => return command_error("Invalid condition. Use IFEQ or IFNE"),
     };
     let condition_holds = request
-        .keys
-        .get(key)?
+        .get_string(key)?
         .is_some_and(|old| (old.value == value) == if_equal);
     if condition_holds {
         request.keys.delete(key, Event::Plain)?;

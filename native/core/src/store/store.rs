@@ -38,8 +38,8 @@ use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
-    METADATA_PREFIX, NEVER, data_and_timer_row_ranges, data_prefix, data_row_range,
-    locate_exported_row, log_base_key, parse_log_base_key, state_key, tombstone_key,
+    METADATA_PREFIX, NEVER, client_row_ranges, data_prefix, data_row_range, locate_exported_row,
+    log_base_key, parse_log_base_key, state_key, tombstone_key,
 };
 use super::db::keyspace::Garbage;
 use super::db::options::StoreLimits;
@@ -699,7 +699,7 @@ impl Store {
             true => self.published.lock().keyspaces.allocate(),
             false => merged.data_keyspace.clone(),
         };
-        for (from, end) in data_and_timer_row_ranges(data_keyspace.id(), key_range) {
+        for (from, end) in client_row_ranges(data_keyspace.id(), key_range) {
             if self.database.has_rows(&from, &end)? {
                 self.database.delete_rows(&from, &end)?;
             }

@@ -13,6 +13,7 @@ use super::empty_ranges::EmptyRanges;
 use super::idempotency::IdempotencyTotals;
 use super::overlay;
 use super::overlay::Overlay;
+use super::page_buffer::PageBuffer;
 use super::results::ResultBuilder;
 use super::sessions::Sessions;
 use crate::command::{BatchView, Split};
@@ -41,6 +42,7 @@ pub(in crate::store) struct ApplyState {
     /// Writes to timer rows, which schedule the expiry of keys (see `ttl.rs`). Each of these writes
     /// stores its due time in its `revision` field.
     pub timers: Overlay,
+    pub pages: PageBuffer,
     /// Writes to the rows of the cluster's user accounts and of the idempotency table.
     pub group_rows: Overlay,
     pub idempotency: IdempotencyTotals,
@@ -105,8 +107,8 @@ impl ApplyState {
         let sessions = Sessions::load(database, key_prefix_id)?;
         let idempotency = IdempotencyTotals::load(database, key_prefix_id)?;
         let change_log = ChangeLog::load(database, key_prefix_id)?;
-        // The last row range holds the timer rows, which schedule the expiry of keys with a TTL.
-        let [.., (timers_start, timers_end)] = descriptor.row_ranges();
+        // The timer rows schedule the expiry of keys with a TTL.
+        let [_, _, (timers_start, timers_end), _] = descriptor.row_ranges();
         let has_timers = database.has_rows(&timers_start, &timers_end)?;
         let state = ApplyState::new(descriptor, applied, change_log);
         Ok((
@@ -123,6 +125,7 @@ impl ApplyState {
     pub fn memory_bytes(&self) -> usize {
         self.overlay.memory_bytes()
             + self.timers.memory_bytes()
+            + self.pages.memory_bytes()
             + self.group_rows.memory_bytes()
             + self.change_log.pending_bytes()
             + self.session_result_bytes
@@ -149,6 +152,7 @@ impl ApplyState {
     /// Returns the savepoint for `undo`.
     pub fn begin(&mut self) -> Savepoint {
         self.sessions.begin();
+        self.pages.forget_edits();
         self.empty_ranges.begin();
         Savepoint {
             data: self.overlay.savepoint(),
@@ -165,6 +169,7 @@ impl ApplyState {
     /// Reverts all changes since `begin`.
     pub fn undo(&mut self, savepoint: Savepoint) {
         self.sessions.undo();
+        self.pages.undo(0);
         self.empty_ranges.undo();
         self.overlay.undo(savepoint.data);
         self.timers.undo(savepoint.timers);
@@ -223,6 +228,7 @@ impl ApplyState {
             split_off,
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
+            pages: std::mem::take(&mut self.pages),
             idempotency_bytes: self.idempotency.bytes,
         }
     }
@@ -244,6 +250,7 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
     /// added to the group's in-memory `ExpiryIndex`.
     pub timers: Overlay,
+    pages: PageBuffer,
     idempotency_bytes: u64,
 }
 
@@ -266,6 +273,8 @@ impl ClosedBatch {
         batch.add_overlay(&prefix, overlay);
         let prefix = timer_prefix(self.old_descriptor.data_keyspace.id());
         batch.add_overlay(&prefix, &self.timers);
+        std::mem::take(&mut self.pages)
+            .add_to_write_batch(self.old_descriptor.data_keyspace.id(), batch);
     }
 
     pub fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {

@@ -84,6 +84,7 @@ impl<'a> CommandDispatcher<'a> {
         while let Some(command) = commands.next() {
             self.data.budget.begin_command();
             let first_write_index = self.data.overlay.writes().len();
+            let first_page_edit = self.data.pages.savepoint();
             // In a cross-shard batch, the keys may belong to other shards.
             match batch.cross_shard {
                 _ if command.kind == kind::REDIS => {
@@ -95,6 +96,8 @@ impl<'a> CommandDispatcher<'a> {
             // Copy the command's writes to the change log, from which watches are served.
             self.changes
                 .capture_writes(self.data.overlay, first_write_index)?;
+            self.changes
+                .capture_page_edits(self.data.pages, first_page_edit)?;
             revision += 1;
         }
         Ok(())

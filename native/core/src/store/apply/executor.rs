@@ -472,6 +472,7 @@ impl<'a> Executor<'a> {
             data: StagedData {
                 overlay: &mut state.overlay,
                 timers: &mut state.timers,
+                pages: &mut state.pages,
                 stored: self.stored,
                 budget: &mut self.budget,
                 key_range,

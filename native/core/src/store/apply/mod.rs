@@ -14,6 +14,7 @@ pub(super) mod idempotency;
 pub(super) mod locks;
 pub(super) mod operations;
 pub(super) mod overlay;
+pub(super) mod page_buffer;
 pub(super) mod redis;
 mod redis_payload;
 pub(super) mod results;

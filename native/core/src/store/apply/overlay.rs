@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
 
+use eraft_redis::ValueType;
 use rustc_hash::FxHashMap;
 
 use crate::store::db::keys::NEVER;
@@ -55,6 +56,7 @@ pub(in crate::store) struct Write {
     /// The revision of the command that made this write. As in etcd, it grows with each command.
     pub revision: u64,
     pub value: Value,
+    pub value_type: ValueType,
     /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub expires_at: u64,
     /// Why the key changed, as reported to watchers: `ORDINARY_WRITE`, or a code for expiry or for
@@ -185,6 +187,7 @@ impl Overlay {
             key,
             revision,
             value,
+            value_type: ValueType::String,
             expires_at: NEVER,
             cause: ORDINARY_WRITE,
             is_ttl_only: false,
@@ -205,6 +208,7 @@ impl Overlay {
         Some(StoredValue {
             revision: write.revision,
             expires_at: write.expires_at,
+            value_type: write.value_type,
             bytes: self.value_bytes(write.value)?,
         })
     }

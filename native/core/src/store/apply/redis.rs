@@ -10,9 +10,14 @@
 //! Assumes: a script cannot catch `RedisError::Abort`.
 //! Tested:  test/redis/scripts.test.ts
 
-use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
+use std::ops::Range;
+
+use eraft_redis::{
+    BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request, ValueType,
+};
 
 use super::delete_range::RangeScanner;
+use super::page_buffer::PageSlot;
 use super::redis_payload::{called_script, list_items, redis_commands};
 use super::results::{Outcome, RETRY_LATER, ResultBuilder};
 use super::scripts::{CalledScripts, ScriptStore};
@@ -30,6 +35,8 @@ const TOO_MANY_KEYS: RedisError = RedisError::Abort(
 
 /// The fixed cost of reading or writing a key. The cost budget counts work in bytes.
 const KEY_COST: usize = 256;
+/// The fixed cost of reading or writing a page of a collection.
+const PAGE_COST: usize = 128;
 /// The fixed cost of publishing a pub/sub message, expressed in bytes.
 const MESSAGE_COST: usize = 1024;
 /// The limit on prefixes in an `AclScope`. Further prefixes are ignored.
@@ -167,6 +174,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let request = Request {
             keys: &mut self,
             received_at_ms,
+            resp3: command.flags & flag::RESP3 != 0,
         };
         let result = run_commands(request, command, &scripts, &watched);
         self.store_error.map_or(Ok(()), Err)?;
@@ -243,6 +251,16 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         }
         self.inaccessible_key = Some(key.to_vec());
         Err(ABORT_WITH_STORED_REASON)
+    }
+
+    /// Charges for an access to a page, which writes `bytes`.
+    fn page_slot(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<PageSlot> {
+        self.charge(PAGE_COST + 2 * key.len() + bytes.len())?;
+        if !self.data.key_range.contains_client_key(key) {
+            self.require_accessible(key)?;
+            return Err(RedisError::Abort("CROSSSLOT"));
+        }
+        Ok(self.data.pages.slot(self.data.keyspace, key, number))
     }
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
@@ -346,6 +364,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         self.require_accessible(key)?;
         let current = self.with_data(|data| data.current(key))?;
         let entry = current.stored(self.data.overlay).map(|stored| Entry {
+            value_type: stored.value_type,
             value: stored.bytes.to_vec(),
             revision: stored.revision,
             expires: (stored.expires_at != NEVER)
@@ -418,6 +437,57 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
         self.label_last_write(event);
         Ok(())
+    }
+
+    fn put_collection(
+        &mut self,
+        key: &[u8],
+        value_type: ValueType,
+        header: &[u8],
+        expires_at: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()> {
+        self.put(key, header, expires_at, event)?;
+        self.data.overlay.last_write().value_type = value_type;
+        Ok(())
+    }
+
+    /// Every access is charged, because only some replicas may have the page in their buffer. Most
+    /// accesses search a part of a buffered page, so a byte counts as half.
+    fn page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]> {
+        let slot = self.page_slot(key, number, &[])?;
+        self.with_data(|data| data.pages.load(slot, data.stored))?;
+        let page = self.data.pages.bytes(slot).unwrap_or_default();
+        self.data.budget.charge(page.len() / 2);
+        Ok(page)
+    }
+
+    fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()> {
+        let slot = self.page_slot(key, number, bytes)?;
+        self.data.pages.replace(slot, bytes);
+        Ok(())
+    }
+
+    fn splice_page(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        range: Range<usize>,
+        bytes: &[u8],
+    ) -> RedisResult<()> {
+        let slot = self.page_slot(key, number, bytes)?;
+        // Only a tree with a cycle can ask for an invalid range.
+        self.data
+            .pages
+            .bytes(slot)
+            .and_then(|page| page.get(range.clone()))
+            .ok_or(eraft_redis::MALFORMED)?;
+        self.data.pages.splice(slot, range, bytes);
+        Ok(())
+    }
+
+    fn revision(&self) -> u64 {
+        self.revision
     }
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {

@@ -9,6 +9,7 @@ use rocksdb::DBPinnableSlice;
 
 use super::cost::CostBudget;
 use super::overlay::{self, Overlay, Value};
+use super::page_buffer::PageBuffer;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{NEVER, Prefix, data_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
@@ -82,10 +83,18 @@ impl<'a> StoredRows<'a> {
     }
 }
 
-/// A shard's keys and their expiry timers, as the commands of one record read and write them.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct DataSavepoint {
+    data: overlay::Savepoint,
+    timers: overlay::Savepoint,
+    pub pages: usize,
+}
+
+/// A shard's keys, timers and pages, as the commands of one record read and write them.
 pub(in crate::store) struct StagedData<'a> {
     pub overlay: &'a mut Overlay,
     pub timers: &'a mut Overlay,
+    pub pages: &'a mut PageBuffer,
     pub stored: StoredRows<'a>,
     pub budget: &'a mut CostBudget,
     pub key_range: &'a KeyRange,
@@ -226,9 +235,11 @@ impl<'a> StagedData<'a> {
         let Some(stored) = current.stored(self.overlay) else {
             return Ok(false);
         };
-        let (revision, value) = (stored.revision, stored.bytes.to_vec());
+        let (revision, value_type, value) =
+            (stored.revision, stored.value_type, stored.bytes.to_vec());
         self.budget.charge(value.len());
         self.overlay.put(key, revision, &value);
+        self.overlay.last_write().value_type = value_type;
         // Watches report such a write as a change of the TTL, not as a put.
         self.overlay.last_write().is_ttl_only = true;
         match expires_at {
@@ -265,12 +276,24 @@ impl<'a> StagedData<'a> {
         Ok(None)
     }
 
-    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
-    pub fn savepoint(&self) -> [overlay::Savepoint; 2] {
-        [self.overlay.savepoint(), self.timers.savepoint()]
+    /// Returns a savepoint for a command that may have to be rolled back.
+    pub fn savepoint(&self) -> DataSavepoint {
+        DataSavepoint {
+            data: self.overlay.savepoint(),
+            timers: self.timers.savepoint(),
+            pages: self.pages.savepoint(),
+        }
     }
 
-    pub fn undo(&mut self, [data, timers]: [overlay::Savepoint; 2]) {
+    pub fn undo(
+        &mut self,
+        DataSavepoint {
+            data,
+            timers,
+            pages,
+        }: DataSavepoint,
+    ) {
+        self.pages.undo(pages);
         self.overlay.undo(data);
         self.timers.undo(timers);
     }

@@ -3,10 +3,11 @@
 
 use super::rows::{IncrementReader, Operation, is_tracked};
 use crate::store::apply::idempotency::{IdempotencyTotals, queue_row_range_from, queued_row_keys};
+use crate::store::apply::page_buffer::{PageEdit, splice};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     IDEMPOTENCY_TOTALS_KEY, KIND_GROUP, NEVER, PREFIX_BYTES, Prefix, data_prefix, group_prefix,
-    locate_exported_row, timer_prefix, timer_row_range_between,
+    locate_exported_row, page_prefix, timer_prefix, timer_row_range_between,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -124,6 +125,7 @@ impl<'s> BackupReplay<'s> {
     fn apply(&mut self, operation: Operation<'_>, clock: ExpiryClock) -> Result<(), StoreError> {
         match operation {
             Operation::Change(change) => self.apply_change(change, clock)?,
+            Operation::PageEdit(edit) => self.apply_page_edit(edit)?,
             Operation::Row(key, row) => {
                 if key.strip_prefix(&[KIND_GROUP]) == Some(IDEMPOTENCY_TOTALS_KEY) {
                     self.trim_idempotency_table(IdempotencyTotals::from_row(row)?.first_position)?;
@@ -132,6 +134,28 @@ impl<'s> BackupReplay<'s> {
             }
         }
         self.write_if_full()
+    }
+
+    fn apply_page_edit(&mut self, edit: PageEdit<'_>) -> Result<(), StoreError> {
+        let mut page = match edit.range {
+            Some(_) => self
+                .read(&page_prefix(self.data_keyspace), edit.page_key)?
+                .unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let range = edit.range.unwrap_or_default();
+        let fits = |removed: &[u8]| {
+            page.len() - removed.len() + edit.bytes.len() <= eraft_redis::PAGE_BYTES_MAX
+        };
+        if !page.get(range.clone()).is_some_and(fits) {
+            return Err(StoreError::corrupted(
+                "an incremental backup has an edit that does not fit its page",
+            ));
+        }
+        splice(&mut page, range, edit.bytes);
+        self.batch
+            .set_page(self.data_keyspace, edit.page_key, &page);
+        Ok(())
     }
 
     fn set_row(&mut self, key: &[u8], row: Option<&[u8]>) {
@@ -151,6 +175,7 @@ impl<'s> BackupReplay<'s> {
             key,
             revision,
             expires_at,
+            value_type,
             value: bytes,
             ..
         } = next;
@@ -161,6 +186,7 @@ impl<'s> BackupReplay<'s> {
                 StoredValue {
                     revision,
                     expires_at,
+                    value_type,
                     bytes,
                 },
             ),

@@ -3,7 +3,10 @@
 
 use crate::bytes::u64_at;
 use crate::command::limits::{KEY_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::store::db::keys::{KIND_DATA, KIND_GROUP, KIND_TIMER, USERS_KEY};
+use crate::store::apply::page_buffer::PageEdit;
+use crate::store::db::keys::{
+    KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, USERS_KEY, split_page_key,
+};
 use crate::store::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, change};
 
@@ -69,6 +72,7 @@ impl Predecessor {
 pub(super) enum Operation<'r> {
     /// A put, delete or touch of a client's key.
     Change(Change<'r>),
+    PageEdit(PageEdit<'r>),
     /// Sets or deletes a row of the store. The key has no keyspace id.
     Row(&'r [u8], Option<&'r [u8]>),
 }
@@ -117,6 +121,11 @@ impl IncrementReader {
             (row_type::DELETE, [KIND_DATA, key @ ..]) if is_valid_key(key) && value.is_empty() => {
                 visit(Operation::Row(store_key, None))
             }
+            (row_type::DELETE, [KIND_PAGE, key @ ..])
+                if split_page_key(key).is_some() && value.is_empty() =>
+            {
+                visit(Operation::Row(store_key, None))
+            }
             _ => return None,
         }
         Some(())
@@ -137,6 +146,9 @@ impl IncrementReader {
                     return None;
                 }
                 visit(Operation::Change(next));
+            } else if next.kind == change::PAGE_EDIT {
+                split_page_key(next.key)?;
+                visit(Operation::PageEdit(next.to_page_edit()));
             }
             self.position = self.position.checked_add(length as u64)?;
         }
@@ -150,11 +162,11 @@ fn is_valid_key(key: &[u8]) -> bool {
     (1..=KEY_BYTES_MAX).contains(&key.len())
 }
 
-/// Returns true for the rows that incremental backups keep up to date: data, timers, users and the
-/// idempotency table.
+/// Returns true for the rows that incremental backups keep up to date: data, timers, pages, users
+/// and the idempotency table.
 pub(super) fn is_tracked(store_key: &[u8]) -> bool {
     match store_key {
-        [KIND_DATA | KIND_TIMER, ..] | [KIND_GROUP, b'i', ..] => true,
+        [KIND_DATA | KIND_TIMER | KIND_PAGE, ..] | [KIND_GROUP, b'i', ..] => true,
         [KIND_GROUP, suffix @ ..] => suffix == USERS_KEY,
         _ => false,
     }

@@ -13,6 +13,7 @@
 //! key    | keyspace id u32 BE | kind u8 | suffix …
 //! value  | version u8 = 1 | revision u64 LE | bytes …
 //!        | version u8 = 2 | revision u64 LE | expiry time u64 LE | bytes …
+//!        The upper four bits of the version are the `ValueType`.
 //!
 //! kind         suffix (numbers are big-endian)   contents
 //! 1 metadata   "identity"                        format version, cluster and node
@@ -33,8 +34,10 @@
 //! 3 data       the client's key                  a value (above)
 //! 4 timer      the client's key                  a version 1 value whose revision field is reused
 //!                                                for the time at which the timer is due
+//! 6 page       escaped client's key, page u64    a page of a Redis collection, without a header
 //! ```
 
+use crate::command::limits::KEY_BYTES_MAX;
 use crate::store::KeyRange;
 
 pub const KEYSPACE_ID_BYTES: usize = 4;
@@ -46,6 +49,7 @@ const KIND_METADATA: u8 = 1;
 pub(in crate::store) const KIND_GROUP: u8 = 2;
 pub(in crate::store) const KIND_DATA: u8 = 3;
 pub(in crate::store) const KIND_TIMER: u8 = 4;
+pub(in crate::store) const KIND_PAGE: u8 = 6;
 
 pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
 pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
@@ -135,13 +139,65 @@ pub(in crate::store) fn timer_row_range_between(
     row_range(data_keyspace, KIND_TIMER, first, end)
 }
 
-pub(in crate::store) fn data_and_timer_row_ranges(
+pub(in crate::store) const fn page_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_PAGE)
+}
+
+/// Appends the key suffix of a collection's page. In the client's key, a 1 follows each zero byte,
+/// and two zero bytes mark the end. Pages thus sort like their keys, so a split divides no collection.
+pub(in crate::store) fn push_page_key(out: &mut Vec<u8>, key: &[u8], number: u64) {
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        out.extend_from_slice(part);
+        out.extend(part.ends_with(&[0]).then_some(1));
+    }
+    out.extend_from_slice(&[0, 0]);
+    out.extend_from_slice(&number.to_be_bytes());
+}
+
+pub(in crate::store) fn page_key(key: &[u8], number: u64) -> Vec<u8> {
+    let mut suffix = Vec::new();
+    push_page_key(&mut suffix, key, number);
+    suffix
+}
+
+/// Returns the client's key and the page number, if `suffix` is valid.
+pub(in crate::store) fn split_page_key(suffix: &[u8]) -> Option<(Vec<u8>, u64)> {
+    let (escaped, number) = suffix.split_last_chunk()?;
+    let (mut bytes, mut key) = (escaped.strip_suffix(&[0, 0])?.iter(), Vec::new());
+    while let Some(&byte) = bytes.next() {
+        if byte == 0 && bytes.next() != Some(&1) {
+            return None;
+        }
+        key.push(byte);
+    }
+    (1..=KEY_BYTES_MAX)
+        .contains(&key.len())
+        .then_some((key, u64::from_be_bytes(*number)))
+}
+
+/// Returns the range of the pages of the collections in `[first, end)`.
+pub(in crate::store) fn page_row_range_between(
+    data_keyspace: u32,
+    first: &[u8],
+    end: &[u8],
+) -> RowRange {
+    let end = if end.is_empty() {
+        Vec::new()
+    } else {
+        page_key(end, 0)
+    };
+    row_range(data_keyspace, KIND_PAGE, &page_key(first, 0), &end)
+}
+
+/// Returns the ranges of the data, timer and page rows.
+pub(in crate::store) fn client_row_ranges(
     data_keyspace: u32,
     key_range: &KeyRange,
-) -> [RowRange; 2] {
+) -> [RowRange; 3] {
     [
         data_row_range(data_keyspace, key_range),
         timer_row_range_between(data_keyspace, &key_range.start, &key_range.end),
+        page_row_range_between(data_keyspace, &key_range.start, &key_range.end),
     ]
 }
 

@@ -6,9 +6,7 @@
 use rocksdb::DBRawIterator;
 use rustc_hash::FxHashSet;
 
-use super::keys::{
-    KEYSPACE_ID_BYTES, RowRange, data_and_timer_row_ranges, group_row_range, keyspace_end,
-};
+use super::keys::{KEYSPACE_ID_BYTES, RowRange, client_row_ranges, group_row_range, keyspace_end};
 use crate::store::StoreError;
 use crate::store::shard::group_state::GroupState;
 
@@ -31,7 +29,7 @@ pub(in crate::store) fn find_orphans(
     // range. The group keyspace holds the bookkeeping of one group, such as its client sessions.
     let mut owned_ranges: Vec<RowRange> = states
         .flat_map(|state| {
-            data_and_timer_row_ranges(state.data_keyspace, &state.key_range)
+            client_row_ranges(state.data_keyspace, &state.key_range)
                 .into_iter()
                 .chain([group_row_range(state.group_keyspace)])
         })

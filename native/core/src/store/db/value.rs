@@ -1,6 +1,8 @@
 //! The header of a stored value, which holds its revision and expiry time. `keys.rs` shows the
 //! layout.
 
+use eraft_redis::ValueType;
+
 use super::keys::{NEVER, split_u64};
 use crate::store::StoreError;
 use crate::store::expiry::clock::ExpiryClock;
@@ -16,6 +18,7 @@ pub struct StoredValue<'v> {
     pub(in crate::store) revision: u64,
     /// When the key expires (see `ExpiryClock::deadline`), or `NEVER`.
     pub(in crate::store) expires_at: u64,
+    pub(in crate::store) value_type: ValueType,
     pub bytes: &'v [u8],
 }
 
@@ -26,6 +29,7 @@ impl<'v> StoredValue<'v> {
         StoredValue {
             revision: due,
             expires_at: NEVER,
+            value_type: ValueType::String,
             bytes: &[],
         }
     }
@@ -49,7 +53,7 @@ impl<'v> StoredValue<'v> {
     fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
         let (&version, rest) = row.split_first()?;
         let (revision, rest) = split_u64(rest)?;
-        let (expires_at, bytes) = match version {
+        let (expires_at, bytes) = match version & 0xf {
             VALUE_WITHOUT_TTL => (NEVER, rest),
             VALUE_WITH_TTL => split_u64(rest)?,
             _ => return None,
@@ -57,6 +61,7 @@ impl<'v> StoredValue<'v> {
         Some(StoredValue {
             revision,
             expires_at,
+            value_type: ValueType::from_u8(version >> 4)?,
             bytes,
         })
     }
@@ -69,7 +74,7 @@ impl<'v> StoredValue<'v> {
             _ => (VALUE_WITH_TTL, HEADER_BYTES_WITH_TTL),
         };
         let mut header = [0; HEADER_BYTES_WITH_TTL];
-        header[0] = version;
+        header[0] = version | (self.value_type as u8) << 4;
         header[1..9].copy_from_slice(&self.revision.to_le_bytes());
         header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
         (header, length)

@@ -20,7 +20,7 @@ use std::ops::Range;
 use rocksdb::WriteBatch;
 
 use super::change_log_family::CHANGE_LOG_FAMILY_ID;
-use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page};
+use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, page_prefix};
 use super::value::StoredValue;
 use crate::store::apply::overlay::Overlay;
 
@@ -119,6 +119,19 @@ impl WriteBatchBuilder {
         push_varint(&mut self.bytes, header.len() + value.len());
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(value);
+    }
+
+    /// Stores a page of a collection, or deletes it if `bytes` is empty.
+    pub fn set_page(&mut self, keyspace: u32, page_key: &[u8], bytes: &[u8]) {
+        match bytes {
+            [] => self.delete(&page_prefix(keyspace), page_key),
+            _ => self.put(
+                &page_prefix(keyspace),
+                page_key,
+                /* header */ &[],
+                bytes,
+            ),
+        }
     }
 
     pub fn put_metadata(&mut self, key: &[u8], value: &[u8]) {

@@ -124,7 +124,7 @@ impl Scanner {
     /// `BYTES_MAX`. May read from disk.
     /// RocksDB's own estimate would also count deleted, overwritten and expired rows.
     ///
-    /// Appends to `out` the numbers of live bytes and live keys, each as a little-endian u32, and
+    /// Appends to `out` the numbers of live bytes (u64 LE, with pages) and live keys (u32 LE), and
     /// then the last key scanned. The caller continues after that key, or splits the shard there
     /// once it has counted enough bytes. Appends nothing if there are no keys, or if `first` is
     /// outside the shard.
@@ -159,6 +159,10 @@ impl Scanner {
             key[PREFIX_BYTES..].clone_into(&mut last_key);
             if let Some(stored) = StoredValue::parse_if_live(raw_value, now)? {
                 live_bytes += last_key.len() + stored.bytes.len();
+                if stored.value_type != eraft_redis::ValueType::String {
+                    live_bytes =
+                        live_bytes.saturating_add(eraft_redis::page_bytes(stored.bytes) as usize);
+                }
                 live_keys += 1;
             }
             scanned_bytes += key.len() + raw_value.len();
@@ -169,7 +173,7 @@ impl Scanner {
         }
         rows.status()?;
         if scanned_bytes > 0 {
-            out.extend_from_slice(&(live_bytes as u32).to_le_bytes());
+            out.extend_from_slice(&(live_bytes as u64).to_le_bytes());
             out.extend_from_slice(&live_keys.to_le_bytes());
             out.extend_from_slice(&last_key);
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::command::{BatchView, Command, kind};
 use crate::store::KeyRange;
-use crate::store::db::keys::{RowRange, data_and_timer_row_ranges, group_row_range};
+use crate::store::db::keys::{RowRange, client_row_ranges, group_row_range};
 use crate::store::db::keyspace::Keyspace;
 use crate::store::txn::lock_table::TxnLocks;
 
@@ -84,11 +84,16 @@ impl RangeDescriptor {
         [&self.data_keyspace, &self.group_keyspace].contains(&keyspace)
     }
 
-    /// Returns the three ranges of RocksDB keys that hold the group's rows: its group keyspace,
-    /// its key-value pairs, and the timer rows that schedule the expiry of keys.
-    pub fn row_ranges(&self) -> [RowRange; 3] {
-        let [data_rows, timers] =
-            data_and_timer_row_ranges(self.data_keyspace.id(), &self.key_range);
-        [group_row_range(self.group_keyspace.id()), data_rows, timers]
+    /// Returns the four ranges of RocksDB keys that hold the group's rows: its group keyspace,
+    /// its key-value pairs, the timer rows that schedule their expiry, and the pages of collections.
+    pub fn row_ranges(&self) -> [RowRange; 4] {
+        let [data_rows, timers, pages] =
+            client_row_ranges(self.data_keyspace.id(), &self.key_range);
+        [
+            group_row_range(self.group_keyspace.id()),
+            data_rows,
+            timers,
+            pages,
+        ]
     }
 }

@@ -20,10 +20,10 @@ pub struct Export {
 
 impl Export {
     pub(in crate::store) fn new(snapshot: ReadSnapshot) -> Export {
-        let [group_rows, data_rows, timers] = snapshot.descriptor().row_ranges();
+        let [group_rows, data_rows, timers, collection_pages] = snapshot.descriptor().row_ranges();
         // The pages are in another column family, so reading `group_rows` does not return them.
         let pages = change_log_page_range(snapshot.descriptor().group_keyspace.id());
-        let remaining_ranges = vec![timers, data_rows, pages, group_rows];
+        let remaining_ranges = vec![collection_pages, timers, data_rows, pages, group_rows];
         Export {
             snapshot,
             remaining_ranges,
@@ -33,10 +33,10 @@ impl Export {
     /// Leaves out the change log, for which a restored cluster has no use.
     pub fn without_change_log(mut self) -> Export {
         let descriptor = self.snapshot.descriptor();
-        let [(group_start, _), data_rows, timers] = descriptor.row_ranges();
+        let [(group_start, _), data_rows, timers, collection_pages] = descriptor.row_ranges();
         // The head and the pages are the last of the group's rows.
         let (head, _) = tagged_row_range(descriptor.group_keyspace.id(), CHANGE_LOG_HEAD_TAG);
-        self.remaining_ranges = vec![timers, data_rows, (group_start, head)];
+        self.remaining_ranges = vec![collection_pages, timers, data_rows, (group_start, head)];
         self
     }
 

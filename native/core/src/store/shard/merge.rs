@@ -45,7 +45,7 @@ fn rebase_expiry_times(
 ) -> Result<(), StoreError> {
     let keyspace = snapshot.descriptor().data_keyspace.id();
     // Find the keys with a TTL through their timer rows, which schedule their expiry.
-    let [.., timer_rows] = snapshot.descriptor().row_ranges();
+    let [_, _, timer_rows, _] = snapshot.descriptor().row_ranges();
     let mut timers = snapshot.iterator(timer_rows);
     let mut batch = WriteBatchBuilder::default();
     while ttl_shift_ms.max(lock_shift_ms) > 0 && timers.item().is_some() {

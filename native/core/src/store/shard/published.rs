@@ -283,11 +283,12 @@ impl PublishedState {
     /// Schedules the deletion of all rows of a group that was removed, or replaced by a snapshot.
     /// The removal or replacement must already be flushed to disk.
     fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
-        let [group_rows, data_rows, expiry_timer_rows] = descriptor.row_ranges();
+        let [group_rows, data_rows, expiry_timer_rows, page_rows] = descriptor.row_ranges();
         for (keyspace, rows) in [
             (&descriptor.group_keyspace, group_rows),
             (&descriptor.data_keyspace, data_rows),
             (&descriptor.data_keyspace, expiry_timer_rows),
+            (&descriptor.data_keyspace, page_rows),
         ] {
             self.discard_rows(keyspace, rows, /* is_durably_orphaned */ true);
         }

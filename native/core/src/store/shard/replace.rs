@@ -11,7 +11,8 @@ use crate::store::apply::scripts::is_valid_script_row;
 use crate::store::apply::sessions::is_valid_session;
 use crate::store::db::keys::{
     CHANGE_LOG_HEAD_BYTES, CHANGE_LOG_HEAD_TAG, CHANGE_LOG_PAGE_BYTES, CHANGE_LOG_PAGE_TAG,
-    KIND_DATA, KIND_GROUP, KIND_TIMER, SESSION_RESULT_TAG, SESSION_ROW_TAG, USERS_KEY,
+    KIND_DATA, KIND_GROUP, KIND_PAGE, KIND_TIMER, SESSION_RESULT_TAG, SESSION_ROW_TAG, USERS_KEY,
+    split_page_key,
 };
 use crate::store::db::keyspace::Keyspace;
 use crate::store::db::value::StoredValue;
@@ -53,6 +54,10 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         }),
         [KIND_DATA | KIND_TIMER, suffix @ ..] => {
             (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
+        }
+        [KIND_PAGE, suffix @ ..] => {
+            split_page_key(suffix).is_some()
+                && (1..=eraft_redis::PAGE_BYTES_MAX).contains(&value.len())
         }
         _ => false,
     }

@@ -28,7 +28,7 @@ use super::descriptor::RangeDescriptor;
 use super::group_state::put_group_state;
 use super::log_base::LogBase;
 use crate::command::Split;
-use crate::store::db::keys::{NEVER, RowRange, data_and_timer_row_ranges, log_base_key};
+use crate::store::db::keys::{NEVER, RowRange, client_row_ranges, log_base_key};
 use crate::store::db::keyspace::{Keyspace, Keyspaces};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::txn::lock_table::TxnLocks;
@@ -54,7 +54,7 @@ pub(in crate::store) enum SplitOff {
     /// This node already has, or once had, a replica of the child. The parent's copy of the child's
     /// rows is deleted: a range of data rows and a range of expiry timer rows, both in this
     /// keyspace.
-    Discarded(Keyspace, [RowRange; 2]),
+    Discarded(Keyspace, [RowRange; 3]),
 }
 
 /// Executes a split record. The split is ignored if it is malformed, if the child has this
@@ -72,6 +72,7 @@ pub(in crate::store) fn execute_split(
     // Tell watchers which group serves the keys from now on. An event has no field for a
     // group id, so the id is passed in place of the revision.
     let event = Change {
+        value_type: eraft_redis::ValueType::String,
         kind: change::SPLIT,
         cause: 0,
         revision: split.group.into(),
@@ -107,7 +108,7 @@ pub(in crate::store) fn plan_split(
         false => descriptor.data_keyspace.clone(),
     };
     let split_off = if child_exists_or_existed {
-        let rows = data_and_timer_row_ranges(descriptor.data_keyspace.id(), &child_side);
+        let rows = client_row_ranges(descriptor.data_keyspace.id(), &child_side);
         SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
     } else {
         // Client sessions, locks and other per-group rows have a keyspace of their own.

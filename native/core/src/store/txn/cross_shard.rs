@@ -18,9 +18,9 @@ use super::participant::write_item;
 use super::payload::{ItemState, TxnItem, decode_items};
 use crate::command::{Command, Commands, flag, kind};
 use crate::store::StoreError;
-use crate::store::apply::overlay::{self, Overlay};
+use crate::store::apply::overlay::Overlay;
 use crate::store::apply::results::{OVER_LIMIT, Outcome, RETRY_LATER};
-use crate::store::apply::staged_data::StagedData;
+use crate::store::apply::staged_data::{DataSavepoint, StagedData};
 use crate::store::expiry::clock::ExpiryClock;
 
 /// If a command's writes together exceed this size, only the last write of each key is kept. A
@@ -143,10 +143,11 @@ pub(in crate::store) fn route_writes(
     data: &mut StagedData<'_>,
     txn_locks: &mut Arc<TxnLocks>,
     term: u64,
-    savepoint: [overlay::Savepoint; 2],
+    mut savepoint: DataSavepoint,
     first_write: usize,
 ) {
     let writes = encode_writes_since(data.overlay, first_write);
+    savepoint.pages = data.pages.savepoint();
     data.undo(savepoint);
     data.budget.charge(writes.len());
     decode_items(&writes).for_each(|item| route_write(data, txn_locks, term, item));

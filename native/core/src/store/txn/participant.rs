@@ -184,6 +184,7 @@ pub(super) fn write_item(
     // Record what watchers are told: why the key changed, and whether only its TTL did.
     let write = data.overlay.last_write();
     write.cause = cause;
+    write.value_type = entry.value_type;
     write.is_ttl_only = state == ItemState::Touched;
     match (state, entry.expires_at) {
         // The key's TTL was removed, so delete its timer.

@@ -16,6 +16,8 @@
 //! An item of a read set may instead be a *gap*, a locked range (see `range_condition.rs`). Its key
 //! is the first key, its value the exclusive end, and its revision the number of live keys.
 
+use eraft_redis::ValueType;
+
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::db::value::StoredValue;
@@ -82,6 +84,7 @@ impl<'p> TxnItem<'p> {
             stored: StoredValue {
                 revision: 0,
                 expires_at: NEVER,
+                value_type: ValueType::String,
                 bytes: &[],
             },
         }
@@ -193,7 +196,10 @@ impl<'p> TxnItem<'p> {
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[self.state as u8, self.cause]);
+        out.extend_from_slice(&[
+            self.state as u8 | (self.stored.value_type as u8) << 4,
+            self.cause,
+        ]);
         out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
         out.extend_from_slice(&(self.stored.bytes.len() as u32).to_le_bytes());
         out.extend_from_slice(&self.stored.revision.to_le_bytes());
@@ -221,7 +227,7 @@ impl<'p> TxnItem<'p> {
             ItemState::Gap,
             ItemState::PartlyCountedGap,
         ];
-        let state = *states.get(usize::from(state_number))?;
+        let state = *states.get(usize::from(state_number & 0xf))?;
         let item = TxnItem {
             state,
             cause,
@@ -229,6 +235,7 @@ impl<'p> TxnItem<'p> {
             stored: StoredValue {
                 revision,
                 expires_at,
+                value_type: ValueType::from_u8(state_number >> 4)?,
                 bytes,
             },
         };

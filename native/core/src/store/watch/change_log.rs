@@ -16,9 +16,12 @@
 //! Assumes: the pages and the head are written in the same write batch as the changes themselves.
 //! Tested:  tests/store/change_log.rs
 
+use eraft_redis::ValueType;
+
 use crate::command::limits::{CHANGE_LOG_BYTES_MAX, CHANGE_LOG_RETENTION_MS};
 use crate::generated::command::eraft::command::ChangeHeader;
 use crate::store::apply::overlay::Overlay;
+use crate::store::apply::page_buffer::{PageBuffer, PageEdit};
 use crate::store::apply::results::ResultBuilder;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
@@ -38,6 +41,9 @@ const NO_CHANGE_BEGINS: u16 = u16::MAX;
 
 /// A flag in `ChangeHeader.kind`: an expiry time follows the value.
 const HAS_TTL: u8 = 1 << 7;
+/// Bits 4 to 6 of `ChangeHeader.kind` are the `ValueType`.
+const TYPE_SHIFT: u8 = 4;
+const WHOLE_PAGE: u64 = u64::MAX;
 
 /// The values of `ChangeHeader.kind`.
 pub(in crate::store) mod change {
@@ -52,6 +58,9 @@ pub(in crate::store) mod change {
     pub const LOCK_AVAILABLE: u8 = 5;
     /// A Redis pub/sub message.
     pub const MESSAGE: u8 = 6;
+    /// A `PageEdit`, which only incremental backups read. Its revision field holds the start and
+    /// the end of the replaced range, as two u32, or `WHOLE_PAGE`.
+    pub const PAGE_EDIT: u8 = 7;
 }
 
 /// The values of `ChangeHeader.cause`, which says why a key changed. Zero is an ordinary write, and
@@ -66,6 +75,7 @@ pub(in crate::store) struct Change<'c> {
     pub cause: u8,
     pub revision: u64,
     pub key: &'c [u8],
+    pub value_type: ValueType,
     pub value: &'c [u8],
     /// `NEVER`, except in a put or touch of a key with a TTL.
     pub expires_at: u64,
@@ -75,7 +85,7 @@ fn header_of(encoded: &[u8]) -> ChangeHeader {
     ChangeHeader(*encoded.first_chunk().expect("the caller has read a header"))
 }
 
-impl Change<'_> {
+impl<'c> Change<'c> {
     /// Returns the length of the change whose header begins `bytes`, if it belongs at `position`.
     pub fn length_at(bytes: &[u8], position: u64) -> Option<usize> {
         let header = header_of(bytes);
@@ -90,12 +100,37 @@ impl Change<'_> {
         let (key, rest) = encoded[CHANGE_HEADER_BYTES..].split_at(header.key_length().into());
         let (value, expiry) = rest.split_at(header.value_length() as usize);
         Change {
-            kind: header.kind() & !HAS_TTL,
+            kind: header.kind() & ((1 << TYPE_SHIFT) - 1),
+            value_type: ValueType::from_u8((header.kind() & !HAS_TTL) >> TYPE_SHIFT)
+                .unwrap_or_default(),
             cause: header.cause(),
             revision: header.revision(),
             key,
             value,
             expires_at: expiry.try_into().map_or(NEVER, u64::from_le_bytes),
+        }
+    }
+
+    fn from_page_edit(edit: PageEdit<'_>) -> Change<'_> {
+        Change {
+            kind: change::PAGE_EDIT,
+            cause: 0,
+            revision: edit.range.map_or(WHOLE_PAGE, |range| {
+                range.start as u64 | (range.end as u64) << 32
+            }),
+            key: edit.page_key,
+            value_type: ValueType::String,
+            value: edit.bytes,
+            expires_at: NEVER,
+        }
+    }
+
+    pub fn to_page_edit(self) -> PageEdit<'c> {
+        let range = self.revision as u32 as usize..(self.revision >> 32) as usize;
+        PageEdit {
+            page_key: self.key,
+            range: (self.revision != WHOLE_PAGE).then_some(range),
+            bytes: self.value,
         }
     }
 
@@ -106,7 +141,9 @@ impl Change<'_> {
     pub fn encode(&self, position: u64, out: &mut Vec<u8>) {
         let (key_length, value_length) = (self.key.len() as u16, self.value.len() as u32);
         let header = ChangeHeader::new(
-            self.kind | if self.expires_at == NEVER { 0 } else { HAS_TTL },
+            self.kind
+                | (self.value_type as u8) << TYPE_SHIFT
+                | if self.expires_at == NEVER { 0 } else { HAS_TTL },
             self.cause,
             key_length,
             value_length,
@@ -422,17 +459,39 @@ impl ChangeCapture<'_> {
                 cause: write.cause,
                 revision: write.revision,
                 key: overlay.key(write),
+                value_type: write.value_type,
                 value,
                 expires_at,
             };
-            *self.record_bytes += change.encoded_len();
-            if self.no_slowdown && *self.record_bytes > NON_BLOCKING_BYTES_MAX {
-                return Err(StoreError::Busy);
-            }
-            match *self.record_bytes <= RECORD_BYTES_MAX {
-                true => self.change_log.push(change, self.log_time),
-                false => self.change_log.stop_recording(),
-            }
+            self.capture(change)?;
+        }
+        Ok(())
+    }
+
+    /// Logs the page edits of a finished command, which began at `savepoint`.
+    #[inline]
+    pub fn capture_page_edits(
+        &mut self,
+        pages: &PageBuffer,
+        savepoint: usize,
+    ) -> Result<(), StoreError> {
+        if !self.change_log.is_recording() {
+            return Ok(());
+        }
+        pages
+            .edits_since(savepoint)
+            .try_for_each(|edit| self.capture(Change::from_page_edit(edit)))
+    }
+
+    #[inline]
+    fn capture(&mut self, change: Change<'_>) -> Result<(), StoreError> {
+        *self.record_bytes += change.encoded_len();
+        if self.no_slowdown && *self.record_bytes > NON_BLOCKING_BYTES_MAX {
+            return Err(StoreError::Busy);
+        }
+        match *self.record_bytes <= RECORD_BYTES_MAX {
+            true => self.change_log.push(change, self.log_time),
+            false => self.change_log.stop_recording(),
         }
         Ok(())
     }
@@ -443,6 +502,7 @@ impl ChangeCapture<'_> {
         let change = Change {
             kind,
             cause: 0, // an ordinary change, not one caused by expiry or the like
+            value_type: ValueType::String,
             revision,
             key,
             value,

@@ -14,6 +14,7 @@
 //!          a page stops there, so the watcher learns of it before it gets more initial keys.
 //! Tested:  tests/store/change_log.rs
 
+use eraft_redis::ValueType;
 use flatbuffers::FlatBufferBuilder;
 
 use super::change_log::{
@@ -122,7 +123,8 @@ impl ChangePageBuilder<'_> {
             return true;
         }
         // Bit n of `kinds` selects changes of kind n.
-        let is_wanted_kind = kinds.unbounded_shr(next_change.kind.into()) & 1 == 1;
+        let is_wanted_kind = kinds.unbounded_shr(next_change.kind.into()) & 1 == 1
+            && next_change.kind != change::PAGE_EDIT;
         is_wanted_kind && next_change.key >= first && is_below(end) && is_below(next_unsent_key)
     }
 
@@ -153,6 +155,7 @@ impl ChangePageBuilder<'_> {
             scanned_bytes += CHANGE_HEADER_BYTES + key.len() + row.len();
             if let Some(StoredValue {
                 revision,
+                value_type,
                 bytes: value,
                 expires_at,
             }) = StoredValue::parse_if_live(row, self.clock)?
@@ -161,6 +164,7 @@ impl ChangePageBuilder<'_> {
                     Change {
                         kind: change::PUT,
                         cause: 0, // an ordinary write, as opposed to expiry
+                        value_type,
                         revision,
                         key,
                         value,
@@ -180,7 +184,7 @@ impl ChangePageBuilder<'_> {
     }
 
     fn add(&mut self, change: Change<'_>, position: u64) {
-        let value = if self.request.keys_only {
+        let value = if self.request.keys_only || change.value_type != ValueType::String {
             &[]
         } else {
             change.value

@@ -1,0 +1,390 @@
+//! A counted B+tree: a sequence of items that can be searched by rank, and also by key if it is
+//! sorted. Each inner node has the number of items below each child, so both searches are
+//! logarithmic. The root is stored in the collection's header, and every other node in a *page*.
+//!
+//! An operation first finds a `Path` from the root to a leaf. It then replaces some bytes of that
+//! leaf, and repairs the path from the bottom up. Usually that changes only one count per level.
+
+use std::ops::Range;
+
+use super::node::{self, COUNT_BYTES, EMPTY_LEAF, Growth, HEADER_BYTES, NodeEntry};
+use crate::{KeyAccess, RedisError, RedisResult, VALUE_BYTES_MAX};
+
+/// A page that grows beyond this size is split. A larger item has a leaf to itself.
+const PAGE_SPLIT_BYTES: usize = 1024;
+/// A page that shrinks below this size is merged with a sibling, if both fit into one page.
+const PAGE_MERGE_BYTES: usize = PAGE_SPLIT_BYTES / 3;
+pub const PAGE_BYTES_MAX: usize = VALUE_BYTES_MAX + 16 * 1024;
+/// Every write copies the header, so a root that exceeds its limit moves into pages.
+const LEAF_ROOT_BYTES_MAX: usize = 1024;
+const INNER_ROOT_BYTES_MAX: usize = 128;
+/// The cost of a search, in addition to that of its pages.
+const SEARCH_COST: usize = 64;
+
+pub const MALFORMED: RedisError = RedisError::Abort(
+    "ERR the stored collection is malformed; nothing was changed. Run eraft doctor",
+);
+const ELEMENT_TOO_LARGE: RedisError = RedisError::Abort(
+    "ERR an element of a collection exceeds maximum allowed size (1048576 bytes), or several elements begin with the same 500,000 bytes; nothing was changed",
+);
+const TOO_MANY_ELEMENTS: RedisError =
+    RedisError::Abort("ERR a collection is limited to 4,294,967,295 elements; nothing was changed");
+
+#[derive(Clone)]
+pub(super) struct Root {
+    pub item_count: usize,
+    pub node: Vec<u8>,
+}
+
+impl Default for Root {
+    fn default() -> Root {
+        Root {
+            item_count: 0,
+            node: EMPTY_LEAF.into(),
+        }
+    }
+}
+
+impl Root {
+    pub fn is_leaf(&self) -> bool {
+        node::height(&self.node) == 0
+    }
+}
+
+/// What a collection has allocated for all of its trees.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PageUsage {
+    pub next_page: u64,
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Target<'t> {
+    /// The item with this rank, or the end of the tree.
+    Rank(usize),
+    /// The first item whose key is not less than this one, or the end of the leaf before it.
+    Key(&'t [u8]),
+}
+
+/// One node of a path, and the entry at which the path continues or ends.
+pub(super) struct Step {
+    /// `None` for the root.
+    page: Option<u64>,
+    node_bytes: usize,
+    /// Empty at the end of a leaf.
+    pub entry: Range<usize>,
+    /// In an inner node, the entry's count and its offset.
+    count: usize,
+    count_offset: usize,
+}
+
+pub(super) struct Path {
+    /// The inner nodes, starting with the root.
+    ancestors: Vec<Step>,
+    pub leaf: Step,
+    pub rank: usize,
+}
+
+/// A replacement of some bytes of a node.
+type Edit = (Range<usize>, Vec<u8>);
+
+/// The pages of one collection.
+pub(super) struct Pages<'p> {
+    pub keys: &'p mut dyn KeyAccess,
+    pub key: &'p [u8],
+}
+
+impl Pages<'_> {
+    fn node<'n>(&'n mut self, root: &'n Root, page: Option<u64>) -> RedisResult<&'n [u8]> {
+        page.map_or(Ok(&root.node), |page| self.keys.page(self.key, page))
+    }
+
+    /// Finds `target`, and passes its leaf and its offset in that leaf to `read`.
+    pub fn search<T>(
+        &mut self,
+        root: &Root,
+        target: Target<'_>,
+        read: impl FnOnce(&[u8], usize) -> T,
+    ) -> RedisResult<(Path, T)> {
+        self.keys.charge(SEARCH_COST)?;
+        let height = node::height(&root.node);
+        let (mut ancestors, mut page, mut rank) = (Vec::with_capacity(height.into()), None, 0);
+        for _ in 0..height {
+            let node = self.node(root, page)?;
+            let child = find_child(node, target, &mut rank).ok_or(MALFORMED)?;
+            ancestors.push(Step {
+                page,
+                node_bytes: node.len(),
+                count: child.count(),
+                count_offset: child.span.end - child.value.len(),
+                entry: child.span.clone(),
+            });
+            page = Some(child.child_page().ok_or(MALFORMED)?);
+        }
+        let node = self.node(root, page)?;
+        let entry = find_item(node, target, &mut rank);
+        if node.first() != Some(&0) || rank > root.item_count {
+            return Err(MALFORMED);
+        }
+        let result = read(node, entry.start);
+        let leaf = Step {
+            page,
+            node_bytes: node.len(),
+            entry,
+            count: 0,
+            count_offset: 0,
+        };
+        Ok((
+            Path {
+                ancestors,
+                leaf,
+                rank,
+            },
+            result,
+        ))
+    }
+
+    /// Copies all pages of a tree to the collection at `destination`.
+    pub fn copy_tree(&mut self, root: &Root, destination: &[u8]) -> RedisResult<()> {
+        let children = |node: &[u8]| match node::height(node) {
+            0 => Vec::new(),
+            _ => node::entries(node)
+                .filter_map(|entry| entry.child_page())
+                .collect(),
+        };
+        let mut pending = children(&root.node);
+        while let Some(page) = pending.pop() {
+            let node = self.keys.page(self.key, page)?.to_vec();
+            self.keys.put_page(destination, page, &node)?;
+            pending.extend(children(&node));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the child that leads to `target`, and adds the number of items before it to `rank`.
+fn find_child<'n>(node: &'n [u8], target: Target<'_>, rank: &mut usize) -> Option<NodeEntry<'n>> {
+    let mut children = node::entries(node);
+    let mut child = children.next()?;
+    for next in children {
+        let is_before_next = match target {
+            Target::Rank(wanted) => wanted < *rank + child.count(),
+            Target::Key(key) => node::is_less(key, next.key),
+        };
+        if is_before_next {
+            break;
+        }
+        *rank += child.count();
+        child = next;
+    }
+    Some(child)
+}
+
+/// Returns the position of `target` in a leaf, and adds the number of items before it to `rank`.
+fn find_item(leaf: &[u8], target: Target<'_>, rank: &mut usize) -> Range<usize> {
+    for item in node::entries(leaf) {
+        match target {
+            Target::Rank(wanted) if *rank >= wanted => return item.span,
+            Target::Key(key) if !node::is_less(item.key, key) => return item.span,
+            _ => *rank += 1,
+        }
+    }
+    leaf.len()..leaf.len()
+}
+
+/// Changes one tree.
+pub(super) struct TreeWriter<'w> {
+    pub pages: Pages<'w>,
+    pub root: &'w mut Root,
+    pub usage: &'w mut PageUsage,
+}
+
+impl TreeWriter<'_> {
+    /// Applies `edit` to the leaf of `path`, which changes the number of items by `count_change`.
+    pub fn edit_leaf(
+        &mut self,
+        path: Path,
+        mut edit: Edit,
+        count_change: isize,
+    ) -> RedisResult<()> {
+        let growth = match path.rank {
+            _ if count_change <= 0 => Growth::Middle,
+            0 => Growth::Front,
+            rank if rank == self.root.item_count => Growth::Back,
+            _ => Growth::Middle,
+        };
+        self.root.item_count = self.root.item_count.saturating_add_signed(count_change);
+        u32::try_from(self.root.item_count).or(Err(TOO_MANY_ELEMENTS))?;
+        let mut step = &path.leaf;
+        for parent in path.ancestors.iter().rev() {
+            match self.edit_page(step, parent, &edit, growth)? {
+                Some(parent_edit) => edit = parent_edit,
+                None if count_change == 0 => return Ok(()),
+                None => {
+                    let count = parent.count.saturating_add_signed(count_change) as u32;
+                    edit.0 = parent.count_offset..parent.count_offset + COUNT_BYTES;
+                    count.to_le_bytes()[..].clone_into(&mut edit.1);
+                }
+            }
+            step = parent;
+        }
+        self.root.node = edited(&self.root.node, &edit)?;
+        self.grow_root(growth)?;
+        match count_change < 0 {
+            true => self.shrink_root(),
+            false => Ok(()),
+        }
+    }
+
+    /// Edits the page of `step`. If that splits, merges or removes it, returns the parent's edit.
+    fn edit_page(
+        &mut self,
+        step: &Step,
+        parent: &Step,
+        edit: &Edit,
+        growth: Growth,
+    ) -> RedisResult<Option<Edit>> {
+        let page = step.page.expect("a node with a parent is in a page");
+        let (old_bytes, new_bytes) = (
+            step.node_bytes,
+            step.node_bytes - edit.0.len() + edit.1.len(),
+        );
+        if new_bytes == HEADER_BYTES {
+            self.delete(page, old_bytes)?;
+            return Ok(Some((parent.entry.clone(), Vec::new())));
+        }
+        if new_bytes > PAGE_SPLIT_BYTES.max(old_bytes) {
+            let node = edited(self.pages.node(self.root, step.page)?, edit)?;
+            let siblings = self.pages.node(self.root, parent.page)?;
+            let entry = node::entries_from(siblings, parent.entry.start).next();
+            let separator = entry.ok_or(MALFORMED)?.key.to_vec();
+            self.count_bytes(old_bytes, 0);
+            let entries = self.write_parts(&node, Some((page, &separator)), growth)?;
+            return Ok(Some((parent.entry.clone(), entries)));
+        }
+        let Pages { keys, key } = &mut self.pages;
+        keys.splice_page(key, page, edit.0.clone(), &edit.1)?;
+        self.count_bytes(old_bytes, new_bytes);
+        match new_bytes < PAGE_MERGE_BYTES && old_bytes >= PAGE_MERGE_BYTES {
+            true => self.merge_with_sibling(parent),
+            false => Ok(None),
+        }
+    }
+
+    /// Writes a node as one or more pages, and returns their entries for the parent. `first` has the
+    /// page and the separator of the first part, if the node already has them.
+    fn write_parts(
+        &mut self,
+        node: &[u8],
+        mut first: Option<(u64, &[u8])>,
+        growth: Growth,
+    ) -> RedisResult<Vec<u8>> {
+        let mut entries = Vec::new();
+        for (separator, part) in node::split(node, PAGE_SPLIT_BYTES, growth) {
+            let (page, separator) = first
+                .take()
+                .map_or_else(|| (self.allocate(), separator), |first| first);
+            self.write(page, &part)?;
+            node::push_child(&mut entries, separator, &part, page);
+        }
+        Ok(entries)
+    }
+
+    fn merge_with_sibling(&mut self, parent: &Step) -> RedisResult<Option<Edit>> {
+        let siblings = self.pages.node(self.root, parent.page)?.to_vec();
+        for (left, right) in node::entries(&siblings).zip(node::entries(&siblings).skip(1)) {
+            if left.span != parent.entry && right.span != parent.entry {
+                continue;
+            }
+            let (left_page, right_page) =
+                left.child_page().zip(right.child_page()).ok_or(MALFORMED)?;
+            let (left_node, right_node) = (self.read(left_page)?, self.read(right_page)?);
+            let left_bytes = left_node.len();
+            let merged = node::merge(left_node, right.key, &right_node);
+            if merged.len() <= PAGE_SPLIT_BYTES {
+                self.count_bytes(left_bytes, 0);
+                self.write(left_page, &merged)?;
+                self.delete(right_page, right_node.len())?;
+                let mut entry = Vec::new();
+                node::push_child(&mut entry, left.key, &merged, left_page);
+                return Ok(Some((left.span.start..right.span.end, entry)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Moves the root's entries into pages until it is small enough for the header.
+    fn grow_root(&mut self, growth: Growth) -> RedisResult<()> {
+        while self.root.node.len() > root_bytes_max(&self.root.node) {
+            let old_root = std::mem::take(&mut self.root.node);
+            let height = node::height(&old_root).checked_add(1).ok_or(MALFORMED)?;
+            self.root.node = [vec![height], self.write_parts(&old_root, None, growth)?].concat();
+        }
+        Ok(())
+    }
+
+    /// Replaces a root by its only child, if the child has room to grow in the header.
+    fn shrink_root(&mut self) -> RedisResult<()> {
+        while !self.root.is_leaf() && node::entries(&self.root.node).nth(1).is_none() {
+            let Some(page) = node::entries(&self.root.node)
+                .next()
+                .and_then(|entry| entry.child_page())
+            else {
+                *self.root = Root::default();
+                break;
+            };
+            let child = self.pages.keys.page(self.pages.key, page)?;
+            if child.len() > root_bytes_max(child) / 2 {
+                break;
+            }
+            self.root.node = child.to_vec();
+            self.delete(page, self.root.node.len())?;
+        }
+        Ok(())
+    }
+
+    fn allocate(&mut self) -> u64 {
+        let page = self.usage.next_page;
+        self.usage.next_page = page.saturating_add(1);
+        page
+    }
+
+    fn read(&mut self, page: u64) -> RedisResult<Vec<u8>> {
+        Ok(self.pages.keys.page(self.pages.key, page)?.to_vec())
+    }
+
+    fn write(&mut self, page: u64, node: &[u8]) -> RedisResult<()> {
+        if node.len() > PAGE_BYTES_MAX {
+            return Err(ELEMENT_TOO_LARGE);
+        }
+        self.count_bytes(0, node.len());
+        self.pages.keys.put_page(self.pages.key, page, node)
+    }
+
+    fn delete(&mut self, page: u64, bytes: usize) -> RedisResult<()> {
+        self.count_bytes(bytes, 0);
+        self.pages.keys.delete_page(self.pages.key, page)
+    }
+
+    fn count_bytes(&mut self, removed: usize, added: usize) {
+        self.usage.bytes = self
+            .usage
+            .bytes
+            .saturating_add_signed(added as i64 - removed as i64);
+    }
+}
+
+fn root_bytes_max(node: &[u8]) -> usize {
+    match node::height(node) {
+        0 => LEAF_ROOT_BYTES_MAX,
+        _ => INNER_ROOT_BYTES_MAX,
+    }
+}
+
+fn edited(node: &[u8], (range, bytes): &Edit) -> RedisResult<Vec<u8>> {
+    let (before, after) = node
+        .get(..range.start)
+        .zip(node.get(range.end..))
+        .ok_or(MALFORMED)?;
+    Ok([before, bytes, after].concat())
+}
