@@ -1,5 +1,7 @@
 //! Parsing and validation of the arguments of Redis commands.
 
+use std::ops::Range;
+
 use super::{RedisError, RedisResult, command_error};
 use crate::parse_number;
 
@@ -23,6 +25,93 @@ pub(super) fn integer(arg: &[u8]) -> RedisResult<i64> {
         || command_error("value is not an integer or out of range"),
         Ok,
     )
+}
+
+pub(super) fn at_least(min: i64, arg: &[u8], message: &str) -> RedisResult<usize> {
+    let number = parse_number(arg).filter(|number| *number >= min);
+    number.map_or_else(|| command_error(message), |number| Ok(number as usize))
+}
+
+pub(super) fn pop_count(arg: &[u8]) -> RedisResult<usize> {
+    at_least(0, arg, "value is out of range, must be positive")
+}
+
+/// Accepts `inf`, but neither NaN nor a number that is too large for a double.
+pub(super) fn float(arg: &[u8]) -> RedisResult<f64> {
+    match str::from_utf8(arg).map(str::parse::<f64>) {
+        Ok(Ok(number)) if number.is_finite() => Ok(number),
+        Ok(Ok(number)) if number.is_infinite() && !arg.iter().any(u8::is_ascii_digit) => Ok(number),
+        _ => command_error("value is not a valid float"),
+    }
+}
+
+/// Returns the value of the keyword that `arg` names.
+pub(super) fn choice<T, const N: usize>(arg: &[u8], keywords: [(&str, T); N]) -> RedisResult<T> {
+    let found = keywords
+        .into_iter()
+        .find(|(name, _)| arg.eq_ignore_ascii_case(name.as_bytes()));
+    found.map_or_else(|| command_error(SYNTAX_ERROR), |(_, value)| Ok(value))
+}
+
+pub(super) fn wrong_arity<T>(name: &str) -> RedisResult<T> {
+    command_error(format!("wrong number of arguments for '{name}' command"))
+}
+
+/// Resolves two inclusive indexes, which count from the end if they are negative.
+pub(super) fn rank_range(first: i64, last: i64, length: usize) -> Range<usize> {
+    let [first, last] = [first, last].map(|index| {
+        if index < 0 {
+            index + length as i64
+        } else {
+            index
+        }
+    });
+    let (start, end) = (first.max(0), last.min(length as i64 - 1) + 1);
+    if start < end {
+        start as usize..end as usize
+    } else {
+        0..0
+    }
+}
+
+/// Validates the timeout of a blocking command, which is in seconds.
+pub(super) fn validate_timeout(arg: &[u8]) -> RedisResult<()> {
+    match float(arg) {
+        Err(_) => command_error("timeout is not a float or out of range"),
+        Ok(..0.0) => command_error("timeout is negative"),
+        Ok(9e15..) => command_error("timeout is out of range"),
+        Ok(_) => Ok(()),
+    }
+}
+
+/// The arguments of LMPOP, ZMPOP and their blocking forms.
+pub(super) struct MultiPop<'a, End> {
+    pub keys: &'a [&'a [u8]],
+    pub end: End,
+    pub count: usize,
+}
+
+impl<'a, End> MultiPop<'a, End> {
+    /// The caller has checked the command's arity.
+    pub fn parse(name: &str, args: &'a [&'a [u8]], ends: [(&str, End); 2]) -> RedisResult<Self> {
+        let (timeout, args) = args.split_at(name.starts_with('b').into());
+        let key_count = at_least(1, args[0], "numkeys should be greater than 0")?;
+        let Some((keys, [end, options @ ..])) = args[1..].split_at_checked(key_count) else {
+            return command_error(SYNTAX_ERROR);
+        };
+        let end = choice(end, ends)?;
+        let count = match options {
+            [] => 1,
+            [option, count] if lowercase_name(option) == "count" => {
+                at_least(1, count, "count should be greater than 0")?
+            }
+            _ => return command_error(SYNTAX_ERROR),
+        };
+        timeout
+            .iter()
+            .try_for_each(|timeout| validate_timeout(timeout))?;
+        Ok(MultiPop { keys, end, count })
+    }
 }
 
 /// A size limit that eraft has and Redis does not. Clients do not expect a command to fail because

@@ -7,7 +7,10 @@
 use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name, validate_db_index};
 use super::collection::{copy_value, delete_if_exists};
 use super::expiry::{self, TimeUnit};
-use super::{Event, RedisResult, Reply, Request, command_error, glob, strings};
+use super::{
+    Event, RedisResult, Reply, Request, command_error, glob, hashes, lists, set_algebra, sets,
+    sorted_sets, strings,
+};
 
 /// The amount that every command charges to the request's cost budget, a deterministic limit on its
 /// work. One unit corresponds to copying one byte.
@@ -16,10 +19,40 @@ const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type t
 const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
     del unlink delex rename renamenx copy expire pexpire expireat pexpireat persist flushdb flushall publish";
 
+/// Returns `None` unless the name and the number of arguments are those of one of its commands.
+type FamilyDispatch = fn(&mut Request<'_>, &str, &[&[u8]]) -> Option<RedisResult>;
+
+/// The families of commands in other files, with the names of their reads and their writes.
+const FAMILIES: &[(FamilyDispatch, &str, &str)] = &[
+    (
+        hashes::dispatch,
+        hashes::READ_COMMANDS,
+        hashes::WRITE_COMMANDS,
+    ),
+    (lists::dispatch, lists::READ_COMMANDS, lists::WRITE_COMMANDS),
+    (sets::dispatch, sets::READ_COMMANDS, sets::WRITE_COMMANDS),
+    (
+        sorted_sets::dispatch,
+        sorted_sets::READ_COMMANDS,
+        sorted_sets::WRITE_COMMANDS,
+    ),
+    (
+        set_algebra::dispatch,
+        set_algebra::READ_COMMANDS,
+        set_algebra::WRITE_COMMANDS,
+    ),
+];
+
+fn is_listed(names: &str, name: &str) -> bool {
+    names.split(' ').any(|listed| listed == name)
+}
+
+fn is_read(name: &str) -> bool {
+    is_listed(READ_COMMANDS, name) || FAMILIES.iter().any(|(_, reads, _)| is_listed(reads, name))
+}
+
 pub(super) fn is_write(name: &str) -> bool {
-    WRITE_COMMANDS
-        .split(' ')
-        .any(|command_name| command_name == name)
+    is_listed(WRITE_COMMANDS, name) || FAMILIES.iter().any(|(.., writes)| is_listed(writes, name))
 }
 
 /// Executes one of the commands that are available to both clients and scripts.
@@ -97,7 +130,10 @@ pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) ->
         ("pttl", [key]) => expiry::ttl(request, key, TimeUnit::PX),
         ("expiretime", [key]) => expiry::ttl(request, key, TimeUnit::EXAT),
         ("pexpiretime", [key]) => expiry::ttl(request, key, TimeUnit::PXAT),
-        _ => dispatch_keyless(request, name, args),
+        _ => FAMILIES
+            .iter()
+            .find_map(|(dispatch, ..)| dispatch(request, name, args))
+            .unwrap_or_else(|| dispatch_keyless(request, name, args)),
     }
 }
 
@@ -141,11 +177,7 @@ fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> Re
         }
         // A known command with the wrong number of arguments. Only scripts get here, because
         // the server validates a client's commands before they enter the Raft log.
-        _ if is_write(name)
-            || READ_COMMANDS
-                .split(' ')
-                .any(|command_name| command_name == name) =>
-        {
+        _ if is_write(name) || is_read(name) => {
             command_error("Wrong number of args calling Redis command from script")
         }
         _ => command_error(format!(

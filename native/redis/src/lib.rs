@@ -5,25 +5,32 @@
 //! ├── script                  EVAL: the calls available to a script, and its result
 //! │   └── lua                 the deterministic interpreter
 //! └── commands                dispatch by name; `arguments` parses the arguments
-//!     └── strings, expiry     the commands' implementations, one file per family
+//!     └── strings, lists, …   the commands' implementations, one file per family
+//!         └── collection      the trees in which hashes, lists, sets and streams are stored
 //! ```
 //! A command accesses data through `KeyAccess` and produces a `Reply`. This crate uses no
 //! connections, RocksDB, clocks or randomness. `store/apply/redis.rs` implements `KeyAccess`, and
 //! `ts/server/redis` handles client connections.
 
 mod arguments;
-#[allow(dead_code)]
 mod collection;
 mod commands;
 mod error;
 mod expiry;
 mod glob;
+mod hashes;
+mod lists;
 mod lua;
+mod members;
 mod number;
 mod reply;
 mod request;
 mod run;
+mod score_index;
 mod script;
+mod set_algebra;
+mod sets;
+mod sorted_sets;
 mod stored_script;
 mod strings;
 mod value_type;

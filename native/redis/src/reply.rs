@@ -27,6 +27,14 @@ impl Reply {
         Reply::status("OK")
     }
 
+    pub(super) fn bulk_or_null(bytes: Option<Vec<u8>>) -> Reply {
+        bytes.map_or(Reply::Null, Reply::Bulk)
+    }
+
+    pub(super) fn try_array<E>(items: impl Iterator<Item = Result<Reply, E>>) -> Result<Reply, E> {
+        items.collect::<Result<_, E>>().map(Reply::Array)
+    }
+
     /// Returns an integer reply. `count` may also be a `bool`, which becomes 0 or 1.
     pub(super) fn count(count: impl Into<usize>) -> Reply {
         Reply::Integer(count.into() as i64)
@@ -49,7 +57,7 @@ impl Reply {
                 write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
             }
             Reply::Boolean(boolean) => write_number(':', (*boolean).into(), out),
-            Reply::Double(double) => match double.to_string().to_lowercase() {
+            Reply::Double(double) => match format_double(*double) {
                 text if resp3 => write_line(b',', text.as_bytes(), out),
                 text => Reply::Bulk(text.into()).encode(resp3, out),
             },
@@ -64,6 +72,19 @@ impl Reply {
             }
         }
     }
+}
+
+/// Prints the fewest digits that identify the number, with an exponent where `%.17g` has one.
+pub(super) fn format_double(number: f64) -> String {
+    if number == 0.0 || !number.is_finite() || (1e-4..1e17).contains(&number.abs()) {
+        return number.to_string().to_ascii_lowercase();
+    }
+    let text = format!("{number:e}");
+    let (digits, exponent) = text.split_once('e').unwrap_or_default();
+    format!(
+        "{digits}e{:+03}",
+        exponent.parse::<i32>().unwrap_or_default()
+    )
 }
 
 fn write_number(type_prefix: char, number: i64, out: &mut Vec<u8>) {

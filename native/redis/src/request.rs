@@ -128,8 +128,9 @@ pub trait KeyAccess {
     fn delete_page(&mut self, key: &[u8], number: u64) -> RedisResult<()> {
         self.put_page(key, number, &[])
     }
-    /// Returns the revision of the request, which seeds commands such as SPOP.
-    fn revision(&self) -> u64;
+    /// Returns a number for commands such as SPOP. It is the same on all replicas, and changes
+    /// whenever the request is charged.
+    fn random_seed(&self) -> u64;
     /// Deletes a key, which must exist.
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
     /// Sets or clears the expiry time of a key, which must exist.

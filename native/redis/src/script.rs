@@ -8,10 +8,9 @@
 use super::arguments::{SizeLimit, integer, lowercase_name};
 use super::commands::{dispatch, is_write};
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
+use super::reply::format_double;
 use super::{RedisError, RedisResult, Reply, Request, command_error};
 
-/// The length of the longest number in a reply, which is printed without an exponent.
-const DOUBLE_BYTES_MAX: usize = 330;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
 /// effect. The empty string allows `flags=` with no value.
 const SHEBANG_FLAGS: [&str; 6] = [
@@ -167,18 +166,35 @@ impl Script<'_, '_> {
     }
 
     fn reply_to_lua(&self, reply: Reply) -> Value<'static> {
-        let field = |name: &str, text| Value::Table(vec![(Value::text(name), Value::text(text))]);
+        let field = |name: &str, value| Value::Table(vec![(Value::text(name), value)]);
+        let values = |items: Vec<Reply>| items.into_iter().map(|item| self.reply_to_lua(item));
         match reply {
             Reply::Null | Reply::NullArray if self.request.resp3 => Value::Nil,
             Reply::Null | Reply::NullArray => Value::Boolean(false),
             Reply::Boolean(boolean) => Value::Boolean(boolean),
-            Reply::Status(text) => field("ok", text),
-            Reply::Error(text) => field("err", text),
+            Reply::Status(text) => field("ok", Value::text(text)),
+            Reply::Error(text) => field("err", Value::text(text)),
             Reply::Integer(number) => Value::Number(number as f64),
-            Reply::Double(number) => Value::Number(number),
+            Reply::Double(number) if self.request.resp3 => field("double", Value::Number(number)),
+            Reply::Double(number) => Value::text(format_double(number)),
+            Reply::Map(items) if self.request.resp3 => {
+                let mut items = values(items);
+                field(
+                    "map",
+                    Value::Table(std::iter::from_fn(|| items.next().zip(items.next())).collect()),
+                )
+            }
+            Reply::Set(items) if self.request.resp3 => field(
+                "set",
+                Value::Table(
+                    values(items)
+                        .map(|item| (item, Value::Boolean(true)))
+                        .collect(),
+                ),
+            ),
             Reply::Bulk(bytes) => Value::text(bytes),
             Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
-                Value::list(items.into_iter().map(|item| self.reply_to_lua(item)))
+                Value::list(values(items))
             }
         }
     }
@@ -210,7 +226,7 @@ impl Script<'_, '_> {
             [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
             [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
             [_, _, Some(Value::Number(number)), ..] => {
-                self.charge(DOUBLE_BYTES_MAX)?;
+                self.charge(VALUE_COST)?;
                 Ok(Reply::Double(*number))
             }
             [.., Some(Value::Table(map)), _] => self

@@ -4,20 +4,15 @@
 //! `Event`, which selects the keyspace notification that subscribers receive. `Event::Plain` gives
 //! the default one: `set` for a put, and `del` for a delete.
 
-use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_key_value};
+use super::arguments::{
+    SYNTAX_ERROR, float, integer, lowercase_name, validate_key_value, wrong_arity,
+};
 use super::expiry::{self, TimeUnit};
 use super::request::value_or_null;
 use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
 
 /// The maximum number of decimal places in the result of INCRBYFLOAT.
 const DECIMALS_MAX: usize = 17;
-
-fn to_float(arg: &[u8]) -> RedisResult<f64> {
-    match str::from_utf8(arg).map(str::parse::<f64>) {
-        Ok(Ok(number)) if !number.is_nan() => Ok(number),
-        _ => command_error("value is not a valid float"),
-    }
-}
 
 /// The name and argument of the option chosen from a set of mutually exclusive ones. The name is
 /// empty if none was given. `'w` is the lifetime of the request's arguments.
@@ -150,9 +145,7 @@ pub(super) fn set_many(
     only_if_none_exist: bool,
 ) -> RedisResult<bool> {
     let (pairs, []) = args.as_chunks() else {
-        return command_error(format!(
-            "wrong number of arguments for '{command_name}' command"
-        ));
+        return wrong_arity(command_name);
     };
     for [key, value] in pairs {
         validate_key_value(key, value.len())?;
@@ -250,18 +243,21 @@ pub(super) fn decr_by(request: &mut Request<'_>, key: &[u8], delta: i64) -> Redi
     }
 }
 
-/// Implements INCRBYFLOAT. The sum is rounded to the decimal places of its operands, so 0.1 +
-/// 0.2 gives 0.3, as it does with Redis's `long double`.
 pub(super) fn incr_by_float(request: &mut Request<'_>, key: &[u8], delta: &[u8]) -> RedisResult {
     let (old, expires) = value_or(request, key, b"0")?;
-    let (old, delta) = (to_float(&old)?, to_float(delta)?);
+    let sum = decimal_sum(float(&old)?, float(delta)?)?;
+    request.put(key, sum.as_bytes(), expires, Event::IncrByFloat)?;
+    Ok(Reply::Bulk(sum.into()))
+}
+
+/// Rounds the sum to the decimal places of its operands, so 0.1 + 0.2 gives 0.3, as it does with
+/// Redis's `long double`.
+pub(super) fn decimal_sum(old: f64, delta: f64) -> RedisResult<String> {
     if !(old + delta).is_finite() {
         return command_error("increment would produce NaN or Infinity");
     }
     let decimals = |number: f64| number.to_string().split('.').nth(1).map_or(0, str::len);
     let decimals = decimals(old).max(decimals(delta)).min(DECIMALS_MAX);
-    let rounded = to_float(format!("{:.decimals$}", old + delta).as_bytes())?;
-    let sum = (rounded + 0.0).to_string(); // adding 0.0 turns -0 into 0
-    request.put(key, sum.as_bytes(), expires, Event::IncrByFloat)?;
-    Ok(Reply::Bulk(sum.into()))
+    let rounded = float(format!("{:.decimals$}", old + delta).as_bytes())?;
+    Ok((rounded + 0.0).to_string()) // adding 0.0 turns -0 into 0
 }

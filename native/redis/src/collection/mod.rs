@@ -40,6 +40,32 @@ pub(crate) enum Direction {
     Backward,
 }
 
+impl Direction {
+    pub fn next(self, ranks: &mut Range<usize>) -> Option<usize> {
+        match self {
+            Direction::Forward => ranks.next(),
+            Direction::Backward => ranks.next_back(),
+        }
+    }
+
+    /// Returns the first `count` ranks in this direction.
+    pub fn first(self, ranks: Range<usize>, count: usize) -> Range<usize> {
+        let rest = self.skip(ranks.clone(), count);
+        match self {
+            Direction::Forward => ranks.start..rest.start,
+            Direction::Backward => rest.end..ranks.end,
+        }
+    }
+
+    pub fn skip(self, ranks: Range<usize>, count: usize) -> Range<usize> {
+        let count = count.min(ranks.len());
+        match self {
+            Direction::Forward => ranks.start + count..ranks.end,
+            Direction::Backward => ranks.start..ranks.end - count,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
     pub key: Vec<u8>,
@@ -106,12 +132,17 @@ pub(crate) fn copy_value(
     if entry.value_type == ValueType::String {
         return request.put(to, &entry.value, entry.expires, event);
     }
-    validate_key_value(to, entry.value.len())?;
-    let keys = &mut *request.keys;
-    keys.put_collection(to, entry.value_type, &entry.value, entry.expires, event)?;
-    let (roots, _) = parse_header(&entry.value).ok_or(MALFORMED)?;
-    let mut pages = Pages { keys, key: from };
-    roots.iter().try_for_each(|root| pages.copy_tree(root, to))
+    let (roots, metadata) = parse_header(&entry.value).ok_or(MALFORMED)?;
+    let mut copy = Collection {
+        roots,
+        metadata: metadata.to_vec(),
+        expires: entry.expires,
+        ..Collection::replacing(to, entry.value_type)
+    };
+    for tree in [Tree::Primary, Tree::Secondary] {
+        copy.writer(request, tree)?.copy_pages_from(from)?;
+    }
+    copy.save(request, event)
 }
 
 /// A collection during one command. Changes reach its pages at once, and its header in `save`.
@@ -228,6 +259,30 @@ impl<'k> Collection<'k> {
         self.roots.iter().all(Root::is_leaf)
     }
 
+    pub fn value_type(&self) -> ValueType {
+        self.value_type
+    }
+
+    /// Returns the stored size of both trees.
+    pub fn bytes(&self) -> usize {
+        self.roots
+            .iter()
+            .fold(self.usage.bytes as usize, |sum, root| {
+                sum.saturating_add(root.node.len())
+            })
+    }
+
+    /// Makes `save` write the header.
+    pub fn mark_changed(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// Empties both trees, in constant time.
+    pub fn clear(&mut self, request: &mut Request<'_>) -> RedisResult<()> {
+        (self.roots, self.has_changed) = (Default::default(), true);
+        free_pages(request, self.key, std::mem::take(&mut self.usage).next_page)
+    }
+
     // Access by rank.
 
     pub fn item(&self, request: &mut Request<'_>, tree: Tree, rank: usize) -> RedisResult<Item> {
@@ -274,11 +329,7 @@ impl<'k> Collection<'k> {
             let mut cost = 0;
             let visit_item = |item: node::NodeEntry<'_>| {
                 cost += ITEM_COST + item.span.len();
-                if is_forward {
-                    ranks.next()
-                } else {
-                    ranks.next_back()
-                };
+                direction.next(&mut ranks);
                 visitor(item.key, item.value) && !ranks.is_empty()
             };
             let (_, goes_on) = self.search(request, tree, Target::Rank(rank), |leaf, offset| {
@@ -394,9 +445,12 @@ impl<'k> Collection<'k> {
         } else {
             (start..start, 1)
         };
-        let mut writer = self.writer(request, tree)?;
         if old.as_deref() != Some(value) {
-            writer.edit_leaf(path, (span, encode_item(key, value)), count_change)?;
+            self.writer(request, tree)?.edit_leaf(
+                path,
+                (span, encode_item(key, value)),
+                count_change,
+            )?;
         }
         Ok(old)
     }

@@ -143,23 +143,6 @@ impl Pages<'_> {
             result,
         ))
     }
-
-    /// Copies all pages of a tree to the collection at `destination`.
-    pub fn copy_tree(&mut self, root: &Root, destination: &[u8]) -> RedisResult<()> {
-        let children = |node: &[u8]| match node::height(node) {
-            0 => Vec::new(),
-            _ => node::entries(node)
-                .filter_map(|entry| entry.child_page())
-                .collect(),
-        };
-        let mut pending = children(&root.node);
-        while let Some(page) = pending.pop() {
-            let node = self.keys.page(self.key, page)?.to_vec();
-            self.keys.put_page(destination, page, &node)?;
-            pending.extend(children(&node));
-        }
-        Ok(())
-    }
 }
 
 /// Returns the child that leads to `target`, and adds the number of items before it to `rank`.
@@ -341,6 +324,34 @@ impl TreeWriter<'_> {
             self.delete(page, self.root.node.len())?;
         }
         Ok(())
+    }
+
+    /// Gives the tree its own pages. Until now, its root refers to those of the collection `source`.
+    pub fn copy_pages_from(&mut self, source: &[u8]) -> RedisResult<()> {
+        self.root.node = self.copy_children(source, self.root.node.clone())?;
+        Ok(())
+    }
+
+    /// Copies the nodes below `parent`, and returns `parent` with their new page numbers.
+    fn copy_children(&mut self, source: &[u8], parent: Vec<u8>) -> RedisResult<Vec<u8>> {
+        let height @ 1.. = node::height(&parent) else {
+            return Ok(parent);
+        };
+        let mut copy = vec![height];
+        for entry in node::entries(&parent) {
+            let child = self
+                .pages
+                .keys
+                .page(source, entry.child_page().ok_or(MALFORMED)?)?
+                .to_vec();
+            if child.first() != Some(&(height - 1)) {
+                return Err(MALFORMED);
+            }
+            let (child, page) = (self.copy_children(source, child)?, self.allocate());
+            self.write(page, &child)?;
+            node::push_child(&mut copy, entry.key, &child, page);
+        }
+        Ok(copy)
     }
 
     fn allocate(&mut self) -> u64 {

@@ -486,8 +486,8 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         Ok(())
     }
 
-    fn revision(&self) -> u64 {
-        self.revision
+    fn random_seed(&self) -> u64 {
+        self.revision.rotate_left(32) ^ self.data.budget.command_cost() as u64
     }
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {

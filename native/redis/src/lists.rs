@@ -1,0 +1,342 @@
+//! Redis commands on lists. A list is a collection's primary tree, whose items have empty keys.
+//!
+//! A blocking command replies null here if it finds nothing. The Redis listener waits and repeats it.
+
+use std::ops::Range;
+
+use super::arguments::{
+    MultiPop, SYNTAX_ERROR, at_least, choice, integer, lowercase_name, pop_count, rank_range,
+    validate_timeout, wrong_arity,
+};
+use super::collection::Direction::{self, Backward, Forward};
+use super::collection::{Collection, Item, Tree};
+use super::{Event, RedisResult, Reply, Request, ValueType, command_error};
+
+pub(super) const READ_COMMANDS: &str = "llen lindex lrange lpos";
+pub(super) const WRITE_COMMANDS: &str = "lpush rpush lpushx rpushx lpop rpop blpop brpop lmpop blmpop lmove blmove rpoplpush brpoplpush lset linsert lrem ltrim";
+
+const TREE: Tree = Tree::Primary;
+/// An end of a list is given as the direction in which the list continues from there.
+const ENDS: [(&str, Direction); 2] = [("left", Forward), ("right", Backward)];
+
+pub(super) fn dispatch(
+    request: &mut Request<'_>,
+    name: &str,
+    args: &[&[u8]],
+) -> Option<RedisResult> {
+    Some(match (name, args) {
+        ("llen", [key]) => open(request, key).map(|list| Reply::count(list.len(TREE))),
+        ("lindex", [key, index]) => get(request, key, index),
+        ("lrange", [key, first, last]) => range(request, key, first, last),
+        ("lpos", [key, element, options @ ..]) => position(request, key, element, options),
+        ("lpush" | "lpushx", [key, _, ..]) => {
+            push(request, key, Forward, &args[1..], name == "lpushx")
+        }
+        ("rpush" | "rpushx", [key, _, ..]) => {
+            push(request, key, Backward, &args[1..], name == "rpushx")
+        }
+        ("lpop", [key] | [key, _]) => pop(request, key, Forward, args.get(1).copied()),
+        ("rpop", [key] | [key, _]) => pop(request, key, Backward, args.get(1).copied()),
+        ("lpop" | "rpop", [_, ..]) => wrong_arity(name),
+        ("blpop" | "brpop", [keys @ .., timeout]) if !keys.is_empty() => {
+            let end = if name == "blpop" { Forward } else { Backward };
+            validate_timeout(timeout).and_then(|()| pop_first(request, keys, end, None))
+        }
+        ("lmpop", [_, _, _, ..]) | ("blmpop", [_, _, _, _, ..]) => {
+            MultiPop::parse(name, args, ENDS)
+                .and_then(|pop| pop_first(request, pop.keys, pop.end, Some(pop.count)))
+        }
+        ("lmove", [from, to, a, b]) | ("blmove", [from, to, a, b, _]) => {
+            move_element(request, [from, to], [a, b], args.get(4).copied())
+        }
+        ("rpoplpush", [from, to]) | ("brpoplpush", [from, to, _]) => move_element(
+            request,
+            [from, to],
+            [b"right", b"left"],
+            args.get(2).copied(),
+        ),
+        ("lset", [key, index, element]) => set(request, key, index, element),
+        ("linsert", [key, side, pivot, element]) => insert(request, key, side, pivot, element),
+        ("lrem", [key, count, element]) => remove(request, key, count, element),
+        ("ltrim", [key, first, last]) => trim(request, key, first, last),
+        _ => return None,
+    })
+}
+
+fn open<'k>(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Collection<'k>> {
+    Collection::open(request, key, ValueType::List)
+}
+
+fn elements_reply(items: Vec<Item>) -> Reply {
+    Reply::Array(
+        items
+            .into_iter()
+            .map(|item| Reply::Bulk(item.value))
+            .collect(),
+    )
+}
+
+/// Resolves an index, which counts from the end if it is negative.
+fn rank_of(list: &Collection<'_>, index: &[u8]) -> RedisResult<Option<usize>> {
+    let index = integer(index)?;
+    Ok(rank_range(index, index, list.len(TREE)).next())
+}
+
+fn get(request: &mut Request<'_>, key: &[u8], index: &[u8]) -> RedisResult {
+    let list = open(request, key)?;
+    if list.exists()
+        && let Some(rank) = rank_of(&list, index)?
+    {
+        return Ok(Reply::Bulk(list.item(request, TREE, rank)?.value));
+    }
+    Ok(Reply::Null)
+}
+
+fn range(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
+    let (first, last, list) = (integer(first)?, integer(last)?, open(request, key)?);
+    list.items(
+        request,
+        TREE,
+        rank_range(first, last, list.len(TREE)),
+        Forward,
+    )
+    .map(elements_reply)
+}
+
+/// Returns the ranks of the first `count` occurrences of `element` within `ranks`.
+fn find(
+    request: &mut Request<'_>,
+    list: &Collection<'_>,
+    element: &[u8],
+    mut ranks: Range<usize>,
+    direction: Direction,
+    count: usize,
+) -> RedisResult<Vec<usize>> {
+    let mut found = Vec::new();
+    list.visit(request, TREE, ranks.clone(), direction, |_, value| {
+        found.extend(direction.next(&mut ranks).filter(|_| value == element));
+        found.len() < count
+    })?;
+    Ok(found)
+}
+
+fn unlimited_if_zero(count: usize) -> usize {
+    if count == 0 { usize::MAX } else { count }
+}
+
+fn position(
+    request: &mut Request<'_>,
+    key: &[u8],
+    element: &[u8],
+    options: &[&[u8]],
+) -> RedisResult {
+    let (mut occurrence, mut count, mut length_max) = (1, None, 0);
+    for option in options.chunks(2) {
+        match (&*lowercase_name(option[0]), option.get(1)) {
+            ("rank", Some(value)) => occurrence = integer(value)?,
+            ("count", Some(value)) => count = Some(at_least(0, value, "COUNT can't be negative")?),
+            ("maxlen", Some(value)) => length_max = at_least(0, value, "MAXLEN can't be negative")?,
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    let skipped = match occurrence {
+        0 => {
+            return command_error(
+                "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
+            );
+        }
+        i64::MIN => return command_error("value is out of range"),
+        _ => occurrence.unsigned_abs() as usize - 1,
+    };
+    let (list, direction) = (
+        open(request, key)?,
+        if occurrence > 0 { Forward } else { Backward },
+    );
+    let ranks = direction.first(0..list.len(TREE), unlimited_if_zero(length_max));
+    let wanted = skipped.saturating_add(count.map_or(1, unlimited_if_zero));
+    let mut found = find(request, &list, element, ranks, direction, wanted)?
+        .into_iter()
+        .skip(skipped)
+        .map(Reply::count);
+    Ok(match count {
+        Some(_) => Reply::Array(found.collect()),
+        None => found.next().unwrap_or(Reply::Null),
+    })
+}
+
+fn push(
+    request: &mut Request<'_>,
+    key: &[u8],
+    end: Direction,
+    elements: &[&[u8]],
+    only_if_exists: bool,
+) -> RedisResult {
+    let list = open(request, key)?;
+    match only_if_exists && !list.exists() {
+        true => Ok(Reply::Integer(0)),
+        false => push_and_save(request, list, end, elements),
+    }
+}
+
+fn push_and_save(
+    request: &mut Request<'_>,
+    mut list: Collection<'_>,
+    end: Direction,
+    elements: &[&[u8]],
+) -> RedisResult {
+    for element in elements {
+        let rank = if end == Forward { 0 } else { list.len(TREE) };
+        list.insert_at(request, TREE, rank, &[], element)?;
+    }
+    let length = list.len(TREE);
+    list.save(
+        request,
+        if end == Forward {
+            Event::LPush
+        } else {
+            Event::RPush
+        },
+    )?;
+    Ok(Reply::count(length))
+}
+
+fn remove_and_save(
+    request: &mut Request<'_>,
+    mut list: Collection<'_>,
+    end: Direction,
+    count: usize,
+) -> RedisResult<()> {
+    list.remove_range(request, TREE, end.first(0..list.len(TREE), count))?;
+    list.save(
+        request,
+        if end == Forward {
+            Event::LPop
+        } else {
+            Event::RPop
+        },
+    )
+}
+
+fn pop(request: &mut Request<'_>, key: &[u8], end: Direction, count: Option<&[u8]>) -> RedisResult {
+    let count = count.map(pop_count).transpose()?;
+    Ok(pop_if_exists(request, key, end, count)?
+        .unwrap_or(count.map_or(Reply::Null, |_| Reply::NullArray)))
+}
+
+/// Returns one element, or an array if `count` is given.
+fn pop_if_exists(
+    request: &mut Request<'_>,
+    key: &[u8],
+    end: Direction,
+    count: Option<usize>,
+) -> RedisResult<Option<Reply>> {
+    let list = open(request, key)?;
+    if !list.exists() {
+        return Ok(None);
+    }
+    let mut items = list.items(
+        request,
+        TREE,
+        end.first(0..list.len(TREE), count.unwrap_or(1)),
+        end,
+    )?;
+    remove_and_save(request, list, end, items.len())?;
+    Ok(match count {
+        Some(_) => Some(elements_reply(items)),
+        None => items.pop().map(|item| Reply::Bulk(item.value)),
+    })
+}
+
+/// Pops from the first of `keys` that exists.
+fn pop_first(
+    request: &mut Request<'_>,
+    keys: &[&[u8]],
+    end: Direction,
+    count: Option<usize>,
+) -> RedisResult {
+    for key in keys {
+        if let Some(popped) = pop_if_exists(request, key, end, count)? {
+            return Ok(Reply::Array(vec![Reply::Bulk(key.to_vec()), popped]));
+        }
+    }
+    Ok(Reply::NullArray)
+}
+
+fn move_element(
+    request: &mut Request<'_>,
+    [from, to]: [&[u8]; 2],
+    ends: [&[u8]; 2],
+    timeout: Option<&[u8]>,
+) -> RedisResult {
+    let (from_end, to_end) = (choice(ends[0], ENDS)?, choice(ends[1], ENDS)?);
+    timeout.map(validate_timeout).transpose()?;
+    let mut source = open(request, from)?;
+    let Some(rank) = from_end.next(&mut (0..source.len(TREE))) else {
+        return Ok(Reply::Null);
+    };
+    let element = source.item(request, TREE, rank)?.value;
+    // The push comes first. It can fail, and a list that is moved onto itself must keep its TTL.
+    push(
+        request,
+        to,
+        to_end,
+        &[&element],
+        /* only_if_exists */ false,
+    )?;
+    if from == to {
+        source = open(request, from)?;
+    }
+    remove_and_save(request, source, from_end, 1)?;
+    Ok(Reply::Bulk(element))
+}
+
+fn set(request: &mut Request<'_>, key: &[u8], index: &[u8], element: &[u8]) -> RedisResult {
+    let mut list = open(request, key)?;
+    if !list.exists() {
+        return command_error("no such key");
+    }
+    let Some(rank) = rank_of(&list, index)? else {
+        return command_error("index out of range");
+    };
+    list.set_at(request, TREE, rank, element)?;
+    list.save(request, Event::LSet).map(|()| Reply::ok())
+}
+
+fn insert(
+    request: &mut Request<'_>,
+    key: &[u8],
+    side: &[u8],
+    pivot: &[u8],
+    element: &[u8],
+) -> RedisResult {
+    let offset = choice(side, [("before", 0), ("after", 1)])?;
+    let mut list = open(request, key)?;
+    let length = list.len(TREE);
+    let Some(rank) = find(request, &list, pivot, 0..length, Forward, 1)?.pop() else {
+        return Ok(Reply::Integer(if list.exists() { -1 } else { 0 }));
+    };
+    list.insert_at(request, TREE, rank + offset, &[], element)?;
+    list.save(request, Event::LInsert)?;
+    Ok(Reply::count(length + 1))
+}
+
+fn remove(request: &mut Request<'_>, key: &[u8], count: &[u8], element: &[u8]) -> RedisResult {
+    let (count, mut list) = (integer(count)?, open(request, key)?);
+    let direction = if count < 0 { Backward } else { Forward };
+    let count = unlimited_if_zero(count.unsigned_abs() as usize);
+    let mut ranks = find(request, &list, element, 0..list.len(TREE), direction, count)?;
+    ranks.sort_unstable();
+    for run in ranks.chunk_by(|a, b| a + 1 == *b).rev() {
+        list.remove_range(request, TREE, run[0]..run[0] + run.len())?;
+    }
+    list.save(request, Event::LRem)?;
+    Ok(Reply::count(ranks.len()))
+}
+
+fn trim(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
+    let (first, last, mut list) = (integer(first)?, integer(last)?, open(request, key)?);
+    let kept = rank_range(first, last, list.len(TREE));
+    list.remove_range(request, TREE, kept.end..list.len(TREE))?;
+    list.remove_range(request, TREE, 0..kept.start)?;
+    list.save(request, Event::LTrim).map(|()| Reply::ok())
+}

@@ -1,0 +1,353 @@
+//! A map from members to values, in the primary tree of a collection. It holds the fields of a hash,
+//! the members of a set, and the scores of a sorted set. This file also has their scans and their
+//! random selection.
+//!
+//! A small map is a plain sequence, so that clients see the order that Redis has: that of insertion,
+//! or numeric order in a set. A large map is *hashed*: each item's key begins with a hash of the
+//! member. That hash is the cursor of a scan, and stays valid however the map changes. The function
+//! is fixed, but collisions cost nothing, because the tree is sorted by the whole key.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use super::collection::{Collection, Direction, Item, Tree};
+use super::{Event, RedisResult, Reply, Request, ValueType, command_error, glob, parse_number};
+
+const TREE: Tree = Tree::Primary;
+const SMALL_MEMBERS_MAX: usize = 128;
+const SMALL_BYTES_MAX: usize = 4096;
+const HASH_BYTES: usize = 4;
+/// The metadata of a hashed map. That of a small one is empty.
+const HASHED: [u8; 1] = [1];
+/// A scan returns its cursor after this many bytes, whatever its COUNT.
+const SCAN_BYTES_MAX: usize = 1024 * 1024;
+
+pub(super) struct Members<'k> {
+    pub collection: Collection<'k>,
+}
+
+impl<'k> Members<'k> {
+    pub fn open(
+        request: &mut Request<'_>,
+        key: &'k [u8],
+        value_type: ValueType,
+    ) -> RedisResult<Self> {
+        Collection::open(request, key, value_type).map(|collection| Members { collection })
+    }
+
+    pub fn replacing(key: &'k [u8], value_type: ValueType) -> Self {
+        Members {
+            collection: Collection::replacing(key, value_type),
+        }
+    }
+
+    pub fn save(self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
+        self.collection.save(request, event)
+    }
+
+    pub fn len(&self) -> usize {
+        self.collection.len(TREE)
+    }
+
+    pub fn is_hashed(&self) -> bool {
+        self.collection.metadata == HASHED
+    }
+
+    pub fn get(&self, request: &mut Request<'_>, member: &[u8]) -> RedisResult<Option<Vec<u8>>> {
+        match self.is_hashed() {
+            true => self.collection.get(request, TREE, &hashed_key(member)),
+            false => Ok(self.search_small(request, |key| key == member)?.1),
+        }
+    }
+
+    /// Returns the previous value.
+    pub fn put(
+        &mut self,
+        request: &mut Request<'_>,
+        member: &[u8],
+        value: &[u8],
+    ) -> RedisResult<Option<Vec<u8>>> {
+        if self.is_hashed() {
+            return self
+                .collection
+                .put(request, TREE, &hashed_key(member), value);
+        }
+        let (mut rank, old) = self.search_small(request, |key| key == member)?;
+        let bytes = self
+            .collection
+            .bytes()
+            .saturating_add(member.len() + value.len());
+        if old.as_deref() == Some(value) {
+            return Ok(old);
+        }
+        if rank >= SMALL_MEMBERS_MAX || bytes > SMALL_BYTES_MAX {
+            self.convert_to_hashed(request)?;
+            return self.put(request, member, value);
+        }
+        if self.collection.value_type() == ValueType::Set
+            && let number @ Some(_) = parse_number(member)
+        {
+            rank = self
+                .search_small(request, |key| parse_number(key) > number)?
+                .0;
+        }
+        match old {
+            Some(_) => self.collection.set_at(request, TREE, rank, value)?,
+            None => self
+                .collection
+                .insert_at(request, TREE, rank, member, value)?,
+        }
+        Ok(old)
+    }
+
+    pub fn remove(
+        &mut self,
+        request: &mut Request<'_>,
+        member: &[u8],
+    ) -> RedisResult<Option<Vec<u8>>> {
+        if self.is_hashed() {
+            return self.collection.remove(request, TREE, &hashed_key(member));
+        }
+        let (rank, old) = self.search_small(request, |key| key == member)?;
+        self.collection
+            .remove_range(request, TREE, rank..rank + 1)?;
+        Ok(old)
+    }
+
+    /// Implements HDEL and SREM.
+    pub fn remove_and_save(
+        mut self,
+        request: &mut Request<'_>,
+        members: &[&[u8]],
+        event: Event,
+    ) -> RedisResult {
+        let mut count = 0;
+        for member in members {
+            count += i64::from(self.remove(request, member)?.is_some());
+        }
+        self.save(request, event)?;
+        Ok(Reply::Integer(count))
+    }
+
+    pub fn all(&self, request: &mut Request<'_>) -> RedisResult<Vec<Item>> {
+        self.items(request, 0..self.len())
+    }
+
+    /// The keys of the returned items are the members.
+    pub fn items(&self, request: &mut Request<'_>, ranks: Range<usize>) -> RedisResult<Vec<Item>> {
+        let mut items = self
+            .collection
+            .items(request, TREE, ranks, Direction::Forward)?;
+        if self.is_hashed() {
+            items
+                .iter_mut()
+                .for_each(|item| drop(item.key.drain(..HASH_BYTES.min(item.key.len()))));
+        }
+        Ok(items)
+    }
+
+    /// Returns the rank and value of the first member that matches, or else the number of members.
+    fn search_small(
+        &self,
+        request: &mut Request<'_>,
+        matches: impl Fn(&[u8]) -> bool,
+    ) -> RedisResult<(usize, Option<Vec<u8>>)> {
+        let (mut rank, mut found) = (0, None);
+        self.collection.visit(
+            request,
+            TREE,
+            0..self.len(),
+            Direction::Forward,
+            |key, value| {
+                match matches(key) {
+                    true => found = Some(value.to_vec()),
+                    false => rank += 1,
+                }
+                found.is_none()
+            },
+        )?;
+        Ok((rank, found))
+    }
+
+    fn convert_to_hashed(&mut self, request: &mut Request<'_>) -> RedisResult<()> {
+        let items = self.all(request)?;
+        self.collection
+            .remove_range(request, TREE, 0..items.len())?;
+        self.collection.metadata = HASHED.into();
+        items
+            .iter()
+            .try_for_each(|item| self.put(request, &item.key, &item.value).map(drop))
+    }
+
+    /// Selects `count` distinct members, or `-count` members that may repeat.
+    pub fn sample(&self, request: &mut Request<'_>, count: i64) -> RedisResult<Vec<Item>> {
+        let (length, wanted) = (self.len(), count.unsigned_abs() as usize);
+        if length == 0 || count >= length as i64 {
+            return self.all(request);
+        }
+        let (mut items, mut chosen) = (Vec::new(), BTreeSet::new());
+        for index in 0..wanted {
+            // Distinct ranks come from Floyd's algorithm (Bentley, "A sample of brilliance", 1987).
+            let last = if count < 0 {
+                length - 1
+            } else {
+                length - wanted + index
+            };
+            let mut rank = (mix(request.keys.random_seed()) % (last as u64 + 1)) as usize;
+            if count > 0 && !chosen.insert(rank) {
+                chosen.insert(last);
+                rank = last;
+            }
+            items.extend(self.items(request, rank..rank + 1)?);
+        }
+        Ok(items)
+    }
+
+    /// Returns about `count` items from `cursor` on, and the next cursor.
+    pub fn scan(
+        &self,
+        request: &mut Request<'_>,
+        cursor: u32,
+        count: usize,
+    ) -> RedisResult<(u32, Vec<Item>)> {
+        if !self.is_hashed() {
+            return Ok((0, self.all(request)?));
+        }
+        let first = self
+            .collection
+            .lower_bound(request, TREE, &cursor.to_be_bytes())?;
+        let (mut items, mut bytes, mut last_hash, mut next_cursor) = (Vec::new(), 0, cursor, 0);
+        self.collection.visit(
+            request,
+            TREE,
+            first..self.len(),
+            Direction::Forward,
+            |key, value| {
+                let (hash, member) = key.split_first_chunk().unwrap_or((&[0; HASH_BYTES], key));
+                let hash = u32::from_be_bytes(*hash);
+                if hash != last_hash && (items.len() >= count || bytes >= SCAN_BYTES_MAX) {
+                    next_cursor = hash;
+                    return false;
+                }
+                (last_hash, bytes) = (hash, bytes + key.len() + value.len() + 32);
+                items.push(Item {
+                    key: member.into(),
+                    value: value.into(),
+                });
+                true
+            },
+        )?;
+        Ok((next_cursor, items))
+    }
+}
+
+/// Prefixes a member with its FNV-1a hash.
+fn hashed_key(member: &[u8]) -> Vec<u8> {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = mix(member.iter().fold(0xcbf2_9ce4_8422_2325, step));
+    [&hash.to_be_bytes()[..HASH_BYTES], member].concat()
+}
+
+/// The output function of SplitMix64.
+fn mix(number: u64) -> u64 {
+    let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ number >> 31
+}
+
+/// Converts the stored value of a member to a reply.
+pub(super) type ValueReply = fn(Vec<u8>) -> Reply;
+
+/// Returns the members, each followed by its value if `value_reply` is given.
+pub(super) fn flat_replies(items: Vec<Item>, value_reply: Option<ValueReply>) -> Vec<Reply> {
+    let replies = items.into_iter().flat_map(|item| {
+        [
+            Some(Reply::Bulk(item.key)),
+            value_reply.map(|reply| reply(item.value)),
+        ]
+    });
+    replies.flatten().collect()
+}
+
+/// Like `flat_replies`, but in RESP3 each member and its value form an array.
+pub(super) fn items_reply(items: Vec<Item>, value_reply: Option<ValueReply>, resp3: bool) -> Reply {
+    Reply::Array(match value_reply.filter(|_| resp3) {
+        Some(reply) => items
+            .into_iter()
+            .map(|item| Reply::Array(vec![Reply::Bulk(item.key), reply(item.value)]))
+            .collect(),
+        None => flat_replies(items, value_reply),
+    })
+}
+
+/// Implements HRANDFIELD, SRANDMEMBER and ZRANDMEMBER. `values` has the option that asks for values.
+pub(super) fn random_members(
+    request: &mut Request<'_>,
+    key: &[u8],
+    value_type: ValueType,
+    args: &[&[u8]],
+    values: Option<(&str, ValueReply)>,
+) -> RedisResult {
+    let count = args.first().map(|count| integer(count)).transpose()?;
+    let value_reply = match (args, values) {
+        ([] | [_], _) => None,
+        ([_, option], Some((name, reply))) if lowercase_name(option) == name => Some(reply),
+        _ => return command_error(SYNTAX_ERROR),
+    };
+    if count.is_some_and(|count| count < -i64::MAX / 2) {
+        return command_error("value is out of range");
+    }
+    let mut items = Members::open(request, key, value_type)?.sample(request, count.unwrap_or(1))?;
+    Ok(match count {
+        Some(_) => items_reply(items, value_reply, request.resp3),
+        None => Reply::bulk_or_null(items.pop().map(|item| item.key)),
+    })
+}
+
+/// Implements HSCAN, SSCAN and ZSCAN.
+pub(super) fn scan(
+    request: &mut Request<'_>,
+    key: &[u8],
+    value_type: ValueType,
+    cursor: &[u8],
+    mut options: &[&[u8]],
+    mut value_reply: Option<ValueReply>,
+) -> RedisResult {
+    let Ok(Ok(cursor)) = str::from_utf8(cursor).map(str::parse::<u64>) else {
+        return command_error("invalid cursor");
+    };
+    let members = Members::open(request, key, value_type)?;
+    let (mut pattern, mut count) = (None, 10);
+    while let Some(option) = options
+        .split_off_first()
+        .filter(|_| members.collection.exists())
+    {
+        match (&*lowercase_name(option), options) {
+            ("match", [value, rest @ ..]) => (pattern, options) = (Some(value), rest),
+            ("count", [value, rest @ ..]) if integer(value)? > 0 => {
+                (count, options) = (integer(value)? as usize, rest)
+            }
+            ("novalues", _) if value_type == ValueType::Hash => value_reply = None,
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    let (cursor, mut items) = members.scan(request, cursor as u32, count)?;
+    if let Some(pattern) = pattern {
+        request.keys.charge(
+            items
+                .iter()
+                .map(|item| (item.key.len() + 1) * pattern.len())
+                .sum(),
+        )?;
+        items.retain(|item| glob::matches(pattern, &item.key));
+    }
+    if value_type == ValueType::SortedSet {
+        // Redis returns a small sorted set in order, and stored scores sort like their numbers.
+        items.sort_by(|a, b| (&a.value, &a.key).cmp(&(&b.value, &b.key)));
+    }
+    Ok(Reply::Array(vec![
+        Reply::Bulk(cursor.to_string().into()),
+        Reply::Array(flat_replies(items, value_reply)),
+    ]))
+}

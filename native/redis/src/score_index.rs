@@ -1,0 +1,143 @@
+//! The storage of a sorted set. Its `Members` map each member to its score. Its secondary tree has
+//! an item for each member, whose key is the score followed by the member. A score is stored as
+//! eight bytes that sort like the number.
+
+use std::ops::{Bound, Range};
+
+use super::collection::{Direction, Item, Tree};
+use super::members::Members;
+use super::{RedisResult, Request, ValueType};
+
+const BY_SCORE: Tree = Tree::Secondary;
+const SCORE_BYTES: usize = 8;
+const SIGN: u64 = 1 << 63;
+
+pub(super) fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
+    let bits = (score + 0.0).to_bits(); // adding 0.0 turns -0 into 0
+    (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()
+}
+
+/// The members of a plain set have empty values, and count as having the score 1.
+pub(super) fn decode_score(bytes: &[u8]) -> f64 {
+    let bits = bytes.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
+    bits.map_or(1.0, |bits| {
+        f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
+    })
+}
+
+pub(super) struct SortedSet<'k> {
+    pub members: Members<'k>,
+}
+
+impl<'k> SortedSet<'k> {
+    pub fn open(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Self> {
+        Members::open(request, key, ValueType::SortedSet).map(|members| SortedSet { members })
+    }
+
+    pub fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub fn score(&self, request: &mut Request<'_>, member: &[u8]) -> RedisResult<Option<f64>> {
+        Ok(self
+            .members
+            .get(request, member)?
+            .as_deref()
+            .map(decode_score))
+    }
+
+    /// Returns the previous score.
+    pub fn put(
+        &mut self,
+        request: &mut Request<'_>,
+        member: &[u8],
+        score: f64,
+    ) -> RedisResult<Option<f64>> {
+        let score = &encode_score(score)[..];
+        let old = self.members.put(request, member, score)?;
+        if old.as_deref() != Some(score) {
+            let collection = &mut self.members.collection;
+            if let Some(old) = &old {
+                collection.remove(request, BY_SCORE, &[old, member].concat())?;
+            }
+            collection.put(request, BY_SCORE, &[score, member].concat(), &[])?;
+        }
+        Ok(old.as_deref().map(decode_score))
+    }
+
+    pub fn remove(&mut self, request: &mut Request<'_>, member: &[u8]) -> RedisResult<bool> {
+        let old = self.members.remove(request, member)?;
+        if let Some(old) = &old {
+            self.members
+                .collection
+                .remove(request, BY_SCORE, &[old, member].concat())?;
+        }
+        Ok(old.is_some())
+    }
+
+    pub fn remove_range(
+        &mut self,
+        request: &mut Request<'_>,
+        ranks: Range<usize>,
+    ) -> RedisResult<()> {
+        if !ranks.is_empty() && ranks.len() == self.len() {
+            return self.members.collection.clear(request);
+        }
+        for item in self.items(request, ranks.clone(), Direction::Forward)? {
+            self.members.remove(request, &item.key)?;
+        }
+        self.members
+            .collection
+            .remove_range(request, BY_SCORE, ranks)
+    }
+
+    /// Returns members with their encoded scores.
+    pub fn items(
+        &self,
+        request: &mut Request<'_>,
+        ranks: Range<usize>,
+        direction: Direction,
+    ) -> RedisResult<Vec<Item>> {
+        let mut items = self
+            .members
+            .collection
+            .items(request, BY_SCORE, ranks, direction)?;
+        for Item { key, value } in &mut items {
+            value.extend(key.drain(..SCORE_BYTES.min(key.len())));
+        }
+        Ok(items)
+    }
+
+    /// Returns the number of members that sort before this one, which need not exist.
+    pub fn rank(&self, request: &mut Request<'_>, score: f64, member: &[u8]) -> RedisResult<usize> {
+        self.members.collection.lower_bound(
+            request,
+            BY_SCORE,
+            &[&encode_score(score), member].concat(),
+        )
+    }
+
+    /// Returns the number of members whose score is within the upper bound `end`.
+    pub fn count_to_score(&self, request: &mut Request<'_>, end: Bound<f64>) -> RedisResult<usize> {
+        match end {
+            Bound::Unbounded | Bound::Included(f64::INFINITY) => Ok(self.len()),
+            Bound::Included(score) => self.rank(request, score.next_up(), &[]),
+            Bound::Excluded(score) => self.rank(request, score, &[]),
+        }
+    }
+
+    /// Like `count_to_score`, for members. As in Redis, all members must have the same score.
+    pub fn count_to_member(
+        &self,
+        request: &mut Request<'_>,
+        end: Bound<&[u8]>,
+    ) -> RedisResult<usize> {
+        let first = self.items(request, 0..1, Direction::Forward)?.pop();
+        let score = first.map_or(0.0, |item| decode_score(&item.value));
+        match end {
+            Bound::Unbounded => Ok(self.len()),
+            Bound::Included(member) => self.rank(request, score, &[member, &[0]].concat()),
+            Bound::Excluded(member) => self.rank(request, score, member),
+        }
+    }
+}
