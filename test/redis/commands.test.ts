@@ -35,7 +35,7 @@ const EXPECTED_REPLIES = [
     'multi; set a 1; hget a; exec; get a',
     "+OK +QUEUED -ERR unknown command 'hget', with args beginning with: 'a'  -EXECABORT Transaction discarded because of previous errors. $-1",
   ],
-  ['select 0; select 1; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
+  ['select 0; select 16; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
 ] as const;
 
 redisTest('commands return the same replies as Redis', async ({ port, store, redis, metrics }) => {
@@ -86,14 +86,13 @@ redisTest('a limit that Redis does not have aborts the whole transaction or scri
     ['set', longKey, 'x'],
     ['incr', ''],
     ['rename', 'full', longKey],
-    ['copy', 'full', 'b', 'db', 1],
   ];
   const script = `redis.call('set', 'a', 1) redis.pcall(unpack(ARGV))`;
   for (const command of commands) {
     await assert.rejects(redis.multi([['set', 'a', 1], command]).exec(), /^ReplyError: ERR /);
     await assert.rejects(redis.eval(script, 0, ...command), /^ReplyError: ERR /);
   }
-  await assert.rejects(redis.eval(script, 0, 'select', 1), /^ReplyError: ERR /);
+  await assert.rejects(redis.eval(script, 0, 'select', 16), /^ReplyError: ERR /);
   await assert.rejects(redis.multi().set('a', 1).eval(' '.repeat(524_289), 0).exec(), /^ReplyError: ERR /);
   for (const script of [
     `return pcall(cjson.decode, '${'['.repeat(200)}${']'.repeat(200)}')`,
@@ -103,16 +102,16 @@ redisTest('a limit that Redis does not have aborts the whole transaction or scri
   assert.deepEqual(await redis.keys('*'), ['full']);
 });
 
-redisTest('a connection that asked for another database cannot use keys until SELECT 0', async ({ port, redis }) => {
+redisTest('a connection whose SELECT has failed cannot use keys until another succeeds', async ({ port, redis }) => {
   await redis.set('a', '1');
   const firstWords = async (lines: string): Promise<unknown> =>
     (await sendInlineCommands(port, ...lines.split('; '))).match(/(?<=^| )[-+:$]\w+/g)?.join(' ');
   assert.equal(
-    await firstWords('select 1; flushdb; get a; eval "return 1" 0; publish c m; ping; select 0; exists a'),
+    await firstWords('select 16; flushdb; get a; eval "return 1" 0; publish c m; ping; select 0; exists a'),
     '-ERR -ERR -ERR -ERR :0 +PONG +OK :1',
   );
-  assert.equal(await firstWords('multi; flushdb; select 1; exec; del a'), '+OK +QUEUED -ERR -EXECABORT -ERR');
-  assert.equal(await firstWords('select 1; reset; exists a'), '-ERR +RESET :1');
+  assert.equal(await firstWords('multi; flushdb; select 16; exec; del a'), '+OK +QUEUED -ERR -EXECABORT -ERR');
+  assert.equal(await firstWords('select 16; reset; exists a'), '-ERR +RESET :1');
 });
 
 redisTest('a SCAN cursor that this node does not know is an error', async ({ redis }) => {

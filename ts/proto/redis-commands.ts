@@ -41,20 +41,24 @@ const keysOfPairs: KeySelector = (args) => args.filter((_, i) => i % 2 === 1);
 export interface StreamReadLayout {
   /** The index of the value of BLOCK, if there is one. */
   readonly timeoutIndex: number | undefined;
+  /** The index of the group's name, if there is one. */
+  readonly groupIndex: number | undefined;
   readonly keysIndex: number;
   readonly idsIndex: number;
 }
 
 export function streamReadLayout(args: readonly Uint8Array[]): StreamReadLayout {
   let timeoutIndex: number | undefined;
+  let groupIndex: number | undefined;
   let index = 1;
   while (index < args.length) {
     const option = textOf(args[index++]);
     if (option === 'streams') break;
     if (option === 'block') timeoutIndex = index;
+    if (option === 'group') groupIndex = index;
     if (option !== 'noack') index += option === 'group' ? 2 : 1;
   }
-  return { timeoutIndex, keysIndex: index, idsIndex: index + (Math.max(0, args.length - index) >> 1) };
+  return { timeoutIndex, groupIndex, keysIndex: index, idsIndex: index + (Math.max(0, args.length - index) >> 1) };
 }
 
 const streamKeys: KeySelector = (args) => {

@@ -195,6 +195,7 @@ impl MockKeys {
             keys: self,
             // An arbitrary Unix time. Expiry uses a separate clock, `now`.
             received_at_ms: 1_000,
+            database: 0,
         }
     }
 

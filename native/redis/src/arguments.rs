@@ -166,14 +166,3 @@ pub(super) fn validate_key_value(key: &[u8], value_bytes: usize) -> RedisResult<
     SizeLimit::KEY.validate(key.len())?;
     SizeLimit::STRING.validate(value_bytes)
 }
-
-/// Aborts the request unless `index` is 0, the only database. If only the command failed, a script
-/// that catches the error would go on in database 0.
-pub(super) fn validate_db_index(index: &[u8]) -> RedisResult<()> {
-    match integer(index)? {
-        0 => Ok(()),
-        _ => Err(RedisError::Abort(
-            "ERR DB index is out of range: eraft has only database 0; nothing was changed",
-        )),
-    }
-}

@@ -4,7 +4,7 @@
 //! `request.keys` is the request's access to the stored data (`KeyAccess`). Each write takes an
 //! `Event`, which selects the keyspace notification that subscribers receive.
 
-use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name, validate_db_index};
+use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name};
 use super::collection::{copy_value, delete_if_exists};
 use super::expiry::{self, TimeUnit};
 use super::{
@@ -14,10 +14,10 @@ use super::{
 
 /// The amount that every command charges to the request's cost budget, a deterministic limit on its
 /// work. One unit corresponds to copying one byte.
-const COMMAND_COST: usize = 256;
+pub(super) const COMMAND_COST: usize = 256;
 const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
 const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
-    del unlink delex rename renamenx copy expire pexpire expireat pexpireat persist flushdb flushall publish";
+    del unlink delex rename renamenx copy move expire pexpire expireat pexpireat persist flushdb flushall publish";
 
 /// Returns `None` unless the name and the number of arguments are those of one of its commands.
 type FamilyDispatch = fn(&mut Request<'_>, &str, &[&[u8]]) -> Option<RedisResult>;
@@ -112,7 +112,6 @@ pub(super) fn dispatch(request: &mut Request<'_>, name: &str, args: &[&[u8]]) ->
         ("renamenx", [from, to]) => {
             rename(request, from, to, /* overwrite */ false).map(Reply::count)
         }
-        ("copy", [from, to, options @ ..]) => copy(request, from, to, options).map(Reply::count),
         ("expire", [key, time, conditions @ ..]) => {
             expiry::expire(request, name, key, TimeUnit::EX, time, conditions)
         }
@@ -162,7 +161,6 @@ fn dispatch_keyless(request: &mut Request<'_>, name: &str, args: &[&[u8]]) -> Re
         }
         ("ping", []) => Ok(Reply::status("PONG")),
         ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
-        ("select", [index]) => validate_db_index(index).map(|()| Reply::ok()),
         ("time", []) => {
             // Seconds and microseconds.
             let time_fields = [
@@ -213,31 +211,6 @@ fn rename(request: &mut Request<'_>, from: &[u8], to: &[u8], overwrite: bool) ->
     request.keys.delete(from, Event::RenameFrom)?;
     copy_value(request, &entry, from, to, Event::RenameTo)?;
     Ok(true)
-}
-
-fn copy(request: &mut Request<'_>, from: &[u8], to: &[u8], options: &[&[u8]]) -> RedisResult<bool> {
-    let (mut overwrite, mut options) = (false, options.iter());
-    while let Some(option) = options.next() {
-        match lowercase_name(option).as_str() {
-            "replace" => overwrite = true,
-            "db" => options
-                .next()
-                .map_or(command_error(SYNTAX_ERROR), |index| {
-                    validate_db_index(index)
-                })?,
-            _ => return command_error(SYNTAX_ERROR),
-        }
-    }
-    if from == to {
-        return command_error("source and destination objects are the same");
-    }
-    match request.keys.get(from)? {
-        Some(entry) if overwrite || request.keys.get(to)?.is_none() => {
-            copy_value(request, &entry, from, to, Event::CopyTo)?;
-            Ok(true)
-        }
-        _ => Ok(false),
-    }
 }
 
 fn matching_keys(

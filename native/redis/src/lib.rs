@@ -4,6 +4,7 @@
 //! run                         the entry point
 //! ├── script                  EVAL: the calls available to a script, and its result
 //! │   └── lua                 the deterministic interpreter
+//! ├── database                SELECT, and the key prefixes of databases
 //! └── commands                dispatch by name; `arguments` parses the arguments
 //!     └── strings, lists, …   the commands' implementations, one file per family
 //!         └── collection      the trees in which hashes, lists, sets and streams are stored
@@ -15,6 +16,7 @@
 mod arguments;
 mod collection;
 mod commands;
+mod database;
 mod error;
 mod expiry;
 mod glob;

@@ -150,6 +150,8 @@ pub struct Request<'k> {
     pub received_at_ms: i64,
     /// Selects the shape of some replies. In a script, it follows `redis.setresp`.
     pub resp3: bool,
+    /// The database that SELECT has chosen. A request starts in database 0.
+    pub database: u8,
 }
 
 /// Returns a stored key's value as a bulk string, or null if the key does not exist.

@@ -1,7 +1,7 @@
 //! The entry point for commands from clients, which include some that a script cannot call.
 
 use super::arguments::lowercase_name;
-use super::{RedisError, RedisResult, Reply, Request, commands, script};
+use super::{RedisError, RedisResult, Reply, Request, database, script};
 
 /// Executes a command from a client. `Err` means that the whole request must be rolled back,
 /// and holds the error message.
@@ -30,7 +30,7 @@ pub fn run(request: &mut Request<'_>, name: &[u8], args: &[&[u8]]) -> Result<Rep
         // SCRIPT LOAD. The server handles the other subcommands without sending them here.
         ("script", [_load, source]) => script::script_load(request, source),
         ("watch", [key]) => request.watch_token(key).map(Reply::Bulk),
-        (name, _) => commands::dispatch(request, name, args),
+        (name, _) => database::dispatch(request, name, args),
     };
     into_reply(result)
 }

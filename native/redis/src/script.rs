@@ -6,7 +6,8 @@
 //! script's KEYS.
 
 use super::arguments::{SizeLimit, integer, lowercase_name};
-use super::commands::{dispatch, is_write};
+use super::commands::is_write;
+use super::database::dispatch;
 use super::lua::{self, ScriptHost, VALUE_COST, Value};
 use super::reply::format_double;
 use super::{RedisError, RedisResult, Reply, Request, command_error};
@@ -42,6 +43,7 @@ pub(super) fn eval(
     request
         .keys
         .charge(lua::startup_cost(digest.map_or(source, |_| shebang)))?;
+    let client_database = request.database;
     let is_client_resp3 = std::mem::take(&mut request.resp3);
     let mut script = Script {
         request,
@@ -52,6 +54,7 @@ pub(super) fn eval(
     };
     let result = lua::run(code, digest, &mut script);
     script.request.resp3 = is_client_resp3;
+    script.request.database = client_database;
     result.map(|()| script.reply)
 }
 

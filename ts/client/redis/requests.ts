@@ -61,7 +61,7 @@ export class RedisRequests {
     // Run the retries of one script one at a time. If the script derives keys from a counter, concurrent runs would
     // keep changing the keys that it needs.
     const deadline = this.#clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
-    const source = request.commands[0]?.[1] ?? ''; // the first argument of EVAL
+    const source = request.commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
     const script = createHash('sha1').update(source).digest('hex');
     const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
     const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);

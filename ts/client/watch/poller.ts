@@ -14,7 +14,7 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
-import { CHANGE } from '../../proto/change-frames.js';
+import { CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { createCommand } from '../options.js';
 import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
@@ -141,12 +141,13 @@ export class ChangePoller {
     startingCursors: readonly ShardCursor[],
     kinds: number,
     signal: AbortSignal,
+    keysOnly = false,
   ): AsyncGenerator<WatchStep, never, undefined> {
     const buffer = new PageBuffer();
     let shardCursors = startingCursors;
     const poll = (shardCursor: ShardCursor, longPoll: boolean): void => {
       const pageBytes = Math.max(PAGE_BYTES_MIN, Math.floor(TOTAL_PAGE_BYTES / shardCursors.length));
-      buffer.add(shardCursor, this.#fetchPage(shardCursor, longPoll, pageBytes, kinds, signal));
+      buffer.add(shardCursor, this.#fetchPage(shardCursor, longPoll, { pageBytes, kinds, keysOnly }, signal));
     };
     for (const shardCursor of shardCursors) poll(shardCursor, /* longPoll */ true);
     for (;;) {
@@ -169,11 +170,10 @@ export class ChangePoller {
   async #fetchPage(
     shardCursor: ShardCursor,
     longPoll: boolean,
-    pageBytes: number,
-    kinds: number,
+    content: Pick<ChangeRequest, 'pageBytes' | 'kinds' | 'keysOnly'>,
     signal: AbortSignal,
   ): Promise<ChangePage> {
-    const request = { ...shardCursor, kinds, pageBytes, keysOnly: false, longPoll };
+    const request = { ...shardCursor, ...content, longPoll };
     try {
       const deadline = this.#clock.now() + POLL_TIMEOUT_MS * (1 + this.#random());
       const page = await this.#changeLog.fetchChanges(
@@ -188,7 +188,7 @@ export class ChangePoller {
       // Other watches may hold all of a node's slots for forwarding long polls. A poll that does not wait needs none.
       if (longPoll && EraftError.is(error) && error.code === 'ERAFT_OVERLOADED') {
         await this.#changeLog.sleepWithJitter(OVERLOADED_POLL_MS);
-        return await this.#fetchPage(shardCursor, /* longPoll */ false, pageBytes, kinds, signal);
+        return await this.#fetchPage(shardCursor, /* longPoll */ false, content, signal);
       }
     }
     await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);

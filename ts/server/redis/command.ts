@@ -24,15 +24,17 @@ export interface Command {
    * later commands cannot overtake a retry.
    */
   readonly mayRetry?: boolean;
+  /** True if `run` may wait for a key. It sends `replicated` itself, and so is also used under WATCH. */
+  readonly mayBlock?: true;
   /** Returns the permissions that the user needs to run the command. */
-  readonly permissions?: (args: Args) => readonly Permission[];
+  readonly permissions?: (args: Args, database: number) => readonly Permission[];
   /** True if the command is written to the audit log. */
   readonly isAudited?: true;
   /**
    * Builds the command that is sent through the Raft log to the state machine. If `run` is also defined, `run` is used
    * instead, except inside MULTI or if the command names a key that is under WATCH.
    */
-  readonly replicated?: (session: Session, args: Args) => ReplicatedCommand;
+  readonly replicated?: (session: Session, args: Args, database: number) => ReplicatedCommand;
   /** Executes the command in this server's code instead of the state machine. It may call the key-value store. */
   readonly run?: (session: Session, args: Args) => ReplyOrPromise;
   /** Replaces `run` for a read that is pipelined between writes, and is therefore ordered as a write. */
@@ -45,7 +47,6 @@ export interface Command {
 export type Commands = Readonly<Record<string, Command>>;
 
 export const requireReadAll = (): Permission[] => [{ right: 'read', keys: ALL_KEYS }];
-export const requireWriteAll = (): Permission[] => [{ right: 'write', keys: ALL_KEYS }];
 
 export function argAt(args: Args, index: number): Buffer {
   return args[index] ?? Buffer.alloc(0);

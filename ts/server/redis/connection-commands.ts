@@ -2,6 +2,7 @@
 import { VERSION } from '../../base/version.js';
 import { ADMIN, keyPermission, OBSERVE } from '../../kv/auth/access-control.js';
 import type { Command, Commands } from './command.js';
+import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
 import type { KeyspaceEvents } from './keyspace-events.js';
 import {
@@ -31,7 +32,7 @@ const SETTINGS = {
   appendonly: 'yes',
   appendfsync: 'always',
   save: '',
-  databases: '1',
+  databases: String(DATABASE_COUNT),
   maxmemory: '0',
   'maxmemory-policy': 'noeviction',
 };
@@ -111,9 +112,12 @@ function verbatimText({ resp3 }: Session, text: string): Reply {
  * INFO requires no permission, because clients send it when they connect. The statistics are included only if the user
  * may read metrics (OBSERVE).
  */
-function info(session: Session, args: Args, stats: RedisStats, nodeId: number): Reply {
+function info(session: Session, args: Args, stats: RedisStats, nodeId: number, sessions: readonly Session[]): Reply {
   const statsSections = {
-    Clients: { connected_clients: stats.connections, blocked_clients: 0 },
+    Clients: {
+      connected_clients: stats.connections,
+      blocked_clients: sessions.filter(({ unblock }) => unblock).length,
+    },
     Memory: { used_memory: process.memoryUsage.rss(), maxmemory: 0, maxmemory_policy: 'noeviction' },
     Stats: {
       total_connections_received: stats.opened,
@@ -143,12 +147,14 @@ function info(session: Session, args: Args, stats: RedisStats, nodeId: number): 
   return verbatimText(session, texts.join('\r\n'));
 }
 
-function clientInfoLine({ id, connection, clientInfo, subscribed, resp3 }: Session): string {
+function clientInfoLine(session: Session): string {
+  const { id, connection, clientInfo, subscribed, subscriptions, transaction, unblock, database, resp3 } = session;
   const fields = {
     id,
     addr: connection.address,
     ...clientInfo,
-    db: 0,
+    flags: `${subscriptions > 0 ? 'P' : ''}${transaction.isOpen ? 'x' : ''}${unblock ? 'b' : ''}` || 'N',
+    db: database,
     sub: subscribed.channel.size,
     psub: subscribed.pattern.size,
     resp: resp3 ? 3 : 2,
@@ -164,6 +170,35 @@ function clientKill(sessions: readonly Session[], args: Args): Reply {
   const found = sessions.filter(({ id, connection }) => value === (filter === 'id' ? String(id) : connection.address));
   for (const { connection } of found) connection.end();
   return integer(found.length);
+}
+
+/** Applies the filter of `CLIENT LIST [TYPE type | ID id…]`. */
+function listedClients(sessions: readonly Session[], args: Args): readonly Session[] {
+  const [filter, type] = [lowerCaseArg(args[2]), lowerCaseArg(args[3])];
+  if (args.length === 2) return sessions;
+  if (filter === 'id' && args.length > 3) {
+    // The prefix makes V8 use its seeded hash (ts/base/keyed-hash.ts).
+    const ids = new Set(args.slice(3).map((id) => `:${parseInteger(id)}`));
+    return sessions.filter(({ id }) => ids.has(`:${id}`));
+  }
+  if (filter !== 'type' || args.length !== 4) throwRedisError(SYNTAX_ERROR);
+  if (!['normal', 'pubsub', 'master', 'replica', 'slave'].includes(type))
+    throwRedisError(`ERR Unknown client type '${type}'`);
+  return sessions.filter(({ subscriptions }) => type === (subscriptions > 0 ? 'pubsub' : 'normal'));
+}
+
+/** Without the admin right, a user can unblock only its own connections. */
+function clientUnblock(sessions: readonly Session[], { caller }: Session, args: Args): Reply {
+  if (args.length > 4) throwWrongArity('client|unblock');
+  const reason = args.length === 4 ? lowerCaseArg(args[3]) : 'timeout';
+  if (reason !== 'timeout' && reason !== 'error')
+    throwRedisError('ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR');
+  const targetId = parseInteger(args[2]);
+  const target = sessions.find(({ id }) => id === targetId);
+  const isPermitted = target?.caller?.name === caller?.name || caller?.isPermitted(ADMIN);
+  if (target?.unblock === undefined || !isPermitted) return integer(0);
+  target.unblock(reason);
+  return integer(1);
 }
 
 function configGet(events: KeyspaceEvents, { resp3 }: Session, args: Args): Reply {
@@ -201,10 +236,7 @@ export const CONNECTION_COMMANDS: Commands = {
   reset: { arity: 1, ordering: 'exclusive', inMulti: 'runs', run: reset },
   ping: { arity: -1, run: ping },
   echo: { arity: 2, run: (_, args) => bulk(toByteString(args[1])) },
-  // `dispatch` rejects every index but 0.
-  select: okCommand(2, (session) => {
-    session.wantsOtherDatabase = false;
-  }),
+  select: okCommand(2, (session, args) => session.select(parseDatabase(args[1]))),
   // A master with replication offset 0 and no replicas.
   role: { arity: 1, run: () => array([bulk('master'), integer(0), array([])]) },
   'client|id': { arity: 2, run: ({ id }) => integer(id) },
@@ -220,6 +252,10 @@ export const CONNECTION_COMMANDS: Commands = {
       field === 'lib-name' || field === 'lib-ver' ? field : throwRedisError(`ERR Unrecognized option '${field}'`),
       args[3],
     );
+  }),
+  'client|tracking': okCommand(-3, (_, args) => {
+    if (lowerCaseArg(args[2]) !== 'off')
+      throwRedisError('ERR eraft supports only CLIENT TRACKING OFF. Disable client-side caching in the client');
   }),
   'client|info': { arity: 2, run: (session) => verbatimText(session, clientInfoLine(session)) },
 };
@@ -247,8 +283,8 @@ export const TRANSACTION_COMMANDS: Commands = {
     arity: -2,
     inMulti: 'runs',
     ordering: 'exclusive',
-    permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
-    run: ({ transaction }, args) => transaction.watch(args.slice(1)),
+    permissions: (args, database) => storedKeys(database, args.slice(1)).map((key) => keyPermission('read', key)),
+    run: ({ transaction, database }, args) => transaction.watch(storedKeys(database, args.slice(1))),
   },
   unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
 };
@@ -263,12 +299,13 @@ export function serverCommands(
 ): Commands {
   return {
     time: { arity: 1, run: () => time(unixMs()) },
-    info: { arity: -1, run: (session, args) => info(session, args, stats, nodeId) },
+    info: { arity: -1, run: (session, args) => info(session, args, stats, nodeId, sessions()) },
     'client|list': {
-      arity: 2,
+      arity: -2,
       permissions: () => [OBSERVE],
-      run: (session) => verbatimText(session, sessions().map(clientInfoLine).join('')),
+      run: (session, args) => verbatimText(session, listedClients(sessions(), args).map(clientInfoLine).join('')),
     },
+    'client|unblock': { arity: -3, run: (session, args) => clientUnblock(sessions(), session, args) },
     'client|kill': {
       arity: 4,
       permissions: () => [ADMIN],

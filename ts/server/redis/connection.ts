@@ -94,6 +94,8 @@ export class RedisConnection implements SessionConnection {
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
+  /** Set while a blocking command runs. No other command runs then, so it has the last of `#replySlots`. */
+  #onHangUp: (() => void) | undefined;
 
   constructor(
     socket: Socket,
@@ -132,11 +134,11 @@ export class RedisConnection implements SessionConnection {
     return this.session.caller?.fairShare ?? this;
   }
 
-  /** Sends a pub/sub message after the replies that are already pending. */
+  /** Sends a pub/sub message after the replies that are already pending, except that of a blocking command. */
   push(message: Reply): void {
     if (this.#isEnding) return;
     if (this.#unflushedBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
-    else this.#reserveReplySlot()(message);
+    else this.#reserveReplySlot(/* isBeforeLast */ this.#onHangUp !== undefined)(message);
   }
 
   /** Adds `bytes` to the memory usage of this connection and of the server. A negative value releases memory. */
@@ -155,10 +157,18 @@ export class RedisConnection implements SessionConnection {
     };
   }
 
+  beginBlocking(onHangUp: () => void): () => void {
+    this.#onHangUp = onHangUp;
+    return () => {
+      this.#onHangUp = undefined;
+    };
+  }
+
   /** Closes the connection after replying to the commands in flight. */
   end(): void {
     if (this.#isEnding) return;
     this.#state = 'ending';
+    this.#onHangUp?.();
     this.#destroyAfter(CLOSE_TIMEOUT_MS);
     this.#schedulePump();
   }
@@ -177,6 +187,7 @@ export class RedisConnection implements SessionConnection {
     if (this.isClosed) return;
     this.trackMemory(-this.memoryBytes);
     this.#state = 'closed';
+    this.#onHangUp?.();
     this.session.close();
     for (const onClose of this.#pauses) onClose();
     this.#replySlots.length = 0;
@@ -210,7 +221,10 @@ export class RedisConnection implements SessionConnection {
     this.#startQueued();
     const needsAnotherSlice = (isParsingPaused || this.#queued.length > 0) && this.#timeSlicer.isExhausted;
     if (needsAnotherSlice) this.#timeSlicer.defer(this.#pump);
-    if (isParsingPaused) this.#socket.pause();
+    if (this.#state !== 'open' || this.#socket.readableEnded) this.#onHangUp?.();
+    // A paused socket does not report that the client has left, which a blocking command must know.
+    const readsAhead = this.#onHangUp !== undefined && this.#readerBytes < PIPELINE_BYTES_MAX;
+    if (isParsingPaused && !readsAhead) this.#socket.pause();
     else this.#socket.resume();
     const shouldClose = this.#isEnding || (this.#state === 'draining' && this.#queued.length === 0);
     if (!shouldClose || this.#replySlots.length > 0 || this.#unflushedBytes > 0 || this.isClosed) return;
@@ -312,9 +326,10 @@ export class RedisConnection implements SessionConnection {
   }
 
   /** Reserves the next position in the reply order, and returns a function that fills it. */
-  #reserveReplySlot(): (reply: Reply) => void {
+  #reserveReplySlot(isBeforeLast = false): (reply: Reply) => void {
     const slot: { reply: Reply | undefined } = { reply: undefined };
-    this.#replySlots.push(slot);
+    if (isBeforeLast) this.#replySlots.splice(-1, 0, slot);
+    else this.#replySlots.push(slot);
     return (reply) => {
       slot.reply = reply;
       this.session.caller?.recordBytesSent(reply.length);

@@ -2,6 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
+import { DATABASE_COUNT, parseDatabase } from './databases.js';
 import {
   catchToReply,
   lowerCaseArg,
@@ -21,7 +22,6 @@ const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
  * whether a transaction is open.
  */
 const EXEMPT_FROM_QUOTAS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
-const noPermissions = (): [] => [];
 const ALLOWED_WHILE_SUBSCRIBED = new Set([
   'subscribe',
   'psubscribe',
@@ -107,6 +107,7 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
     transaction.markFailed();
     // The client may have pipelined an EXEC, which must not run without the protection of this failed WATCH.
     if (name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
+    if (name === 'select' && lowerCaseArg(args[1]) !== String(session.database)) session.hasFailedSelect = true;
     throw error;
   }
   if (command.isAudited !== true) return execute(session, command, args, ordering);
@@ -125,8 +126,8 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   // `run` executes from this node, and `replicated` builds a command for the Raft log. `run` is preferred, unless the
   // command names a key under WATCH: only the state machine can check that the key is unchanged.
   const { run, replicated } = command;
-  if (replicated !== undefined && (run === undefined || transaction.isWatching)) {
-    const request = replicated(session, args);
+  if (replicated !== undefined && (run === undefined || (transaction.isWatching && !command.mayBlock))) {
+    const request = replicated(session, args, session.database);
     if (run === undefined || transaction.watchedStampsFor(request.keys)?.length) return session.runReplicated(request);
   }
   return run?.(session, args) ?? OK;
@@ -137,22 +138,21 @@ function queue(
   { replicated, run, ordering, isLogRead = false }: Command,
   args: Args,
 ): ReplyOrPromise {
-  const prepare = (queued: Args) => replicated?.(session, queued) ?? (() => run?.(session, queued) ?? OK);
+  const database = session.databaseOfNextCommand;
+  const prepare = (queued: Args) => replicated?.(session, queued, database) ?? (() => run?.(session, queued) ?? OK);
   const isReadOnly = ordering === 'read' || isLogRead;
   return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
 }
 
 function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
   if (command === undefined) return rejectUnknownCommand(name, args);
-  // This comes first, because the requested database must be recorded whatever makes the SELECT fail.
-  const selectsOtherDatabase = name === 'select' && lowerCaseArg(args[1]) !== '0';
-  if (selectsOtherDatabase) session.wantsOtherDatabase = true;
-  const { arity, permissions = noPermissions } = command;
+  const { arity } = command;
   // As in Redis, a negative arity is a minimum.
   if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
   // `caller` is the client's user, and is undefined until the client has authenticated.
   if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
   const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  const permissions = () => command.permissions?.(args, session.databaseOfNextCommand) ?? [];
   // `authorize` checks the user's permissions and quota, and returns an error if the command is refused.
   const rejection = EXEMPT_FROM_QUOTAS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
   if (rejection !== undefined) throw rejection;
@@ -162,11 +162,12 @@ function validateCommand(session: Session, { name, command, args }: ParsedComman
     );
   if (command.inMulti === 'refused' && session.transaction.isOpen)
     throwRedisError('ERR Command not allowed inside a transaction');
-  if (selectsOtherDatabase) throwRedisError('ERR DB index is out of range');
+  // An invalid index fails here, and not during EXEC, where the commands after it would run in the wrong database.
+  if (name === 'select') session.transaction.onSelect(parseDatabase(args[1]));
   // Channels do not belong to a database. All other commands that the state machine can run may use keys.
-  if (session.wantsOtherDatabase && command.replicated !== undefined && command.ordering !== 'publish')
+  if (session.hasFailedSelect && command.replicated !== undefined && command.ordering !== 'publish')
     throwRedisError(
-      'ERR this connection asked for a database other than 0, and eraft has only database 0. Configure the client for database 0, with a key prefix if necessary, or send SELECT 0',
+      `ERR the last SELECT of this connection failed, so it cannot use keys. Select a database from 0 to ${DATABASE_COUNT - 1}`,
     );
   return command;
 }

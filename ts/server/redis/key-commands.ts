@@ -2,9 +2,10 @@
 // are defined by the table in ts/proto/redis-commands.ts. Simple reads and a plain SET bypass the interpreter and use
 // eraft's own client API.
 import { LIMITS, MiB } from '../../base/limits.js';
-import { keyPermission } from '../../kv/auth/access-control.js';
-import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
 import { argAt, type Command, type Commands } from './command.js';
+import { storedKey } from './databases.js';
+import { LOG_COMMANDS, logCommand } from './log-command.js';
 import {
   array,
   bulk,
@@ -34,21 +35,17 @@ const firstArg = (args: Args): Args => args.slice(1, 2);
 const allArgs = (args: Args): Args => args.slice(1);
 
 /**
- * Defines a command that goes through the Raft log, even if it only reads. Its `ordering` lets it run concurrently only
- * with other writes of its connection's pipeline, and `replicated` builds the form that is sent to the interpreter.
+ * Passes stored keys (see databases.ts) to `run` and `runAsWrite`, which can then ignore the selected database. The keys
+ * are the arguments from 1 to `lastKeyIndex`.
  */
-export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKeys }: RedisCommandSpec): Command {
-  const needs = (right: 'read' | 'write', keys: Args) => keys.map((key) => keyPermission(right, key));
+function onStoredKeys(command: Command, lastKeyIndex = Number.POSITIVE_INFINITY): Command {
+  const translate = ({ database }: Session, args: Args): Args =>
+    database === 0 ? args : args.map((arg, i) => (i >= 1 && i <= lastKeyIndex ? storedKey(database, arg) : arg));
+  const { run, runAsWrite } = command;
   return {
-    arity,
-    ordering: 'write',
-    isLogRead: !isWrite,
-    mayRetry: hasUndeclaredKeys === true,
-    permissions:
-      keys === writtenKeys || !isWrite
-        ? (args) => needs(isWrite ? 'write' : 'read', keys(args))
-        : (args) => [...needs('read', keys(args)), ...needs('write', writtenKeys(args))],
-    replicated: ({ caller }, args) => ({ args, keys: keys(args), aclScope: hasUndeclaredKeys && caller?.aclScope }),
+    ...command,
+    ...(run && { run: (session, args) => run(session, translate(session, args)) }),
+    ...(runAsWrite && { runAsWrite: (session, args) => runAsWrite(session, translate(session, args)) }),
   };
 }
 
@@ -155,8 +152,7 @@ async function del(session: Session, args: Args): Promise<Reply> {
   return integer(count);
 }
 
-export const keyCommands = (store: RedisStore): Commands => ({
-  ...Object.fromEntries(Object.entries(REDIS_COMMANDS).map(([name, spec]) => [name, logCommand(spec)])),
+const shortcuts = (store: RedisStore): Commands => ({
   get: { ...singleKeyReadCommand(valueReply), runAsWrite: getThroughLog },
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
   type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
@@ -167,3 +163,10 @@ export const keyCommands = (store: RedisStore): Commands => ({
   del: { ...logCommand(REDIS_COMMANDS.del), run: del },
   unlink: { ...logCommand(REDIS_COMMANDS.unlink), run: del },
 });
+
+export function keyCommands(store: RedisStore): Commands {
+  const commands = { ...LOG_COMMANDS };
+  for (const [name, command] of Object.entries(shortcuts(store)))
+    commands[name] = onStoredKeys(command, name === 'set' ? 1 : undefined);
+  return commands;
+}

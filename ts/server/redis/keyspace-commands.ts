@@ -1,13 +1,14 @@
-// Commands on the whole key space, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
+// Commands on a whole database, across all shards: KEYS, SCAN, DBSIZE and FLUSHDB.
 
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
-import { resolveRange } from '../../client/range.js';
+import { EMPTY_RANGE, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
-import { type Command, type Commands, requireReadAll, requireWriteAll } from './command.js';
+import type { Command, Commands } from './command.js';
+import { databasePrefix, databaseRanges, type KeyBounds, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
 import { LruCache } from './lru-cache.js';
@@ -33,18 +34,34 @@ const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
 const COUNT_DEFAULT = 10;
 const COUNT_MAX = 10_000;
 
-/** Yields, in key order, pages of the keys that start with the pattern's literal prefix. */
+/** Returns the prefix of the stored keys that can match the pattern. */
+const storedPrefix = (database: number, pattern: string): Buffer =>
+  fromLatin1(databasePrefix(database) + literalPrefix(pattern));
+
+/** Yields, in key order, pages of the selected database's keys that start with the pattern's literal prefix. */
 async function* scanKeyPages(
   store: RedisStore,
-  { connection, caller }: Session,
+  { connection, caller, database }: Session,
   pattern: string,
-  options: { gt?: Buffer; limit?: number } = {},
+  { gt, limit = Number.MAX_SAFE_INTEGER }: { gt?: Buffer; limit?: number } = {},
 ) {
-  const prefix = fromLatin1(literalPrefix(validatePattern(pattern)));
-  for await (const page of store.scan({ prefix, keysOnly: true, pageBytes: PAGE_BYTES, ...options }).pages()) {
-    if (connection.isClosed) return;
-    caller?.chargeWork(KEY_WORK * page.length);
-    yield page.map(({ key }) => key);
+  const prefix = storedPrefix(database, validatePattern(pattern));
+  const options = {
+    prefix,
+    keysOnly: true,
+    pageBytes: PAGE_BYTES,
+    ...(gt && { gt: storedKey(database, gt) }),
+  } as const;
+  const keyStart = databasePrefix(database).length;
+  let remaining = limit;
+  for (const range of databaseRanges(database)) {
+    if (remaining === 0 || resolveRange({ ...options, ...range }) === EMPTY_RANGE) continue;
+    for await (const page of store.scan({ ...options, ...range, limit: remaining }).pages()) {
+      if (connection.isClosed) return;
+      caller?.chargeWork(KEY_WORK * page.length);
+      remaining -= page.length;
+      yield page.map(({ key }) => key.subarray(keyStart));
+    }
   }
 }
 
@@ -126,11 +143,14 @@ async function dbSize(store: RedisStore, session: Session): Promise<Reply> {
   return integer(count);
 }
 
-async function flushDb(store: RedisStore, args: Args): Promise<Reply> {
+async function flush(store: RedisStore, args: Args, ranges: KeyBounds[]): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
-  const deleteBatch = async (): Promise<boolean> => (await store.deleteRange({ gte: '', limit })).count === limit;
+  const deleteBatch = async (): Promise<boolean> => {
+    if ((await store.deleteRange({ ...ranges[0], limit })).count < limit) ranges.shift();
+    return ranges.length > 0;
+  };
   const throwPartialFailure = (cause: Error): never => {
     throw new EraftError('ERAFT_OUTCOME_UNKNOWN', `some keys were deleted before this error: ${cause.message}`, {
       cause,
@@ -148,25 +168,26 @@ async function flushDb(store: RedisStore, args: Args): Promise<Reply> {
  * shard.
  */
 function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
-  const prefix = (args: Args): Buffer => fromLatin1(literalPrefix(patternOf(args)));
+  const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
   return {
     ordering: 'exclusive',
-    permissions: (args) => [{ right: 'read', keys: resolveRange({ prefix: prefix(args) }) }],
-    replicated: (_, args) => ({ args, keys: [prefix(args)] }),
+    permissions: (args, database) => [{ right: 'read', keys: resolveRange({ prefix: prefix(args, database) }) }],
+    replicated: (_, args, database) => ({ args, database, keys: [prefix(args, database)] }),
   };
 }
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-/** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
-export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Commands {
-  const flush: Command = {
+function flushCommand(store: RedisStore, scope: 'database' | 'all'): Command {
+  const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
+  return {
     ...ALL_KEYS_COMMAND,
     arity: -1,
-    permissions: requireWriteAll,
+    permissions: (_, database) => [{ right: 'write', keys: resolveRange({ prefix: prefix(database) }) }],
     isAudited: true,
-    async run({ caller }, args) {
-      const reply = await flushDb(store, args).catch((error: unknown) => {
+    async run({ caller, database }, args) {
+      const ranges = scope === 'all' ? [{ gte: '' }] : databaseRanges(database);
+      const reply = await flush(store, args, ranges).catch((error: unknown) => {
         if (EraftError.is(error) && error.outcome === 'unknown')
           caller?.recordEvent(flushEvent(/* isConfirmed */ false));
         throw error;
@@ -175,6 +196,10 @@ export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Com
       return reply;
     },
   };
+}
+
+/** As in Redis, `arity` includes the command name, and a negative arity is a minimum. */
+export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Commands {
   // Maps SCAN cursors to the last key that was returned.
   const cursors = new LruCache(CURSOR_CACHE_BYTES_MAX);
   return {
@@ -188,8 +213,8 @@ export function keyspaceCommands(store: RedisStore, timeSlicer: TimeSlicer): Com
       arity: -2,
       run: (session, args) => scan(store, session, args, timeSlicer, cursors),
     },
-    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, permissions: requireReadAll, run: (session) => dbSize(store, session) },
-    flushdb: flush,
-    flushall: flush,
+    dbsize: { ...ALL_KEYS_COMMAND, arity: 1, run: (session) => dbSize(store, session) },
+    flushdb: flushCommand(store, 'database'),
+    flushall: flushCommand(store, 'all'),
   };
 }

@@ -7,13 +7,15 @@ import { resolveRange } from '../../client/range.js';
 import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
 import { argAt, type Command, type Commands, requireReadAll } from './command.js';
+import { databasePrefix } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
 import type { TimeSlicer } from './time-slicer.js';
 
-const KEYSPACE_PREFIX = '__keyspace@0__:';
+/** Captures the database and the key. */
+const KEYSPACE_CHANNEL = /^__keyspace@(\d|1[0-5])__:(.*)$/s;
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
-const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
+const CHANNEL_BYTES_MAX = '__keyspace@0__:'.length + LIMITS.keyBytesMax;
 
 /**
  * Returns the permissions that a subscription requires. The channels on which Redis Sentinel announces failovers
@@ -22,8 +24,9 @@ const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
  */
 function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
   if (SENTINEL_CHANNELS.test(name)) return [];
-  if (!name.startsWith(KEYSPACE_PREFIX) && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
-  const key = name.startsWith(KEYSPACE_PREFIX) ? name.slice(KEYSPACE_PREFIX.length) : name;
+  const match = KEYSPACE_CHANNEL.exec(name);
+  if (match === null && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
+  const key = match === null ? name : databasePrefix(Number(match[1])) + match[2];
   if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
   // A pattern requires access to all keys that start with its text before the first wildcard.
   return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];

@@ -5,6 +5,9 @@ import type { Args } from './request-reader.js';
 /** A command in the form that the replicated state machine executes, after it is committed in the Raft log. */
 export interface ReplicatedCommand {
   readonly args: Args;
+  /** The database to which the keys in `args` belong. Default: 0. */
+  readonly database?: number;
+  /** The stored keys (see databases.ts). */
   readonly keys: Args;
   /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
   readonly aclScope?: AclScope | undefined;

@@ -7,6 +7,7 @@ import { MiB } from '../../base/limits.js';
 import { EVAL, SCRIPT_BYTES_MAX } from '../../client/redis/scripts.js';
 import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
 import { argAt, type Command, type Commands } from './command.js';
+import { storedKeys } from './databases.js';
 import { LruCache } from './lru-cache.js';
 import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
@@ -50,14 +51,15 @@ function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource:
     mayRetry: true,
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
     // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.
-    permissions: (args) =>
+    permissions: (args, database) =>
       declaredKeys(args).length === 0
         ? [READ_EMPTY_RANGE]
-        : declaredKeys(args).map((key) => keyPermission('read', key)),
+        : storedKeys(database, declaredKeys(args)).map((key) => keyPermission('read', key)),
     // Builds the command that goes through the Raft log.
-    replicated: (session, args) => ({
+    replicated: (session, args, database) => ({
       args: [EVAL[name], resolveSource(scripts, session, argAt(args, 1)), ...args.slice(2)],
-      keys: declaredKeys(args),
+      database,
+      keys: storedKeys(database, declaredKeys(args)),
       aclScope: session.caller?.aclScope,
     }),
   };

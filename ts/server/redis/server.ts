@@ -15,6 +15,7 @@ import type { TlsAcceptor } from '../../tls/acceptor.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
 import { Authenticator } from './authenticator.js';
+import { blockingCommands } from './blocking-commands.js';
 import { Broker } from './broker.js';
 import type { Commands } from './command.js';
 import { RedisConnection } from './connection.js';
@@ -154,7 +155,7 @@ export class RedisServer {
     const sessions = (): Session[] =>
       [...this.#connections].filter(({ isClosed }) => !isClosed).map(({ session }) => session);
     const now = (): number => service.unixMs() ?? unixMs();
-    const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, sessions);
+    const commands = commandTable(store, service.nodeId, now, stats, broker, sentinel, timeSlicer, clock, sessions);
     const dispatcher = new Dispatcher(commands, store, () => service.shardCount);
     const scriptQueues = new ScriptQueues(clock);
     const slots = { max: this.#options.connectionsMax, open: this.#connections };
@@ -235,10 +236,12 @@ export function commandTable(
   broker: Broker,
   sentinel: Sentinel,
   timeSlicer: TimeSlicer,
+  clock: Clock,
   sessions: () => Session[],
 ): Commands {
   return {
     ...keyCommands(store),
+    ...blockingCommands((key, signal) => store.watchKey(key, signal), clock),
     ...keyspaceCommands(store, timeSlicer),
     ...TRANSACTION_COMMANDS,
     ...scriptCommands(),

@@ -7,6 +7,7 @@ import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Authenticator } from './authenticator.js';
 import type { Broker, Subscriber, SubscriberConnection } from './broker.js';
+import { selectCommand } from './databases.js';
 import { PipelinedReads } from './pipelined-reads.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import type { Reply } from './replies.js';
@@ -21,6 +22,11 @@ export interface SessionConnection extends PausableConnection, SubscriberConnect
   readonly certificateName: string | undefined;
   /** Closes the connection immediately. */
   destroy(): void;
+  /**
+   * Marks the running command as a blocking one, until the returned function is called. Calls `onHangUp`, possibly
+   * repeatedly, once the client has stopped sending or the connection is closing.
+   */
+  beginBlocking(onHangUp: () => void): () => void;
 }
 
 export class Session implements Subscriber {
@@ -37,11 +43,14 @@ export class Session implements Subscriber {
   /** Resolves when the most recent SUBSCRIBE has completed. It never rejects. */
   lastSubscribe: Promise<unknown> = Promise.resolve();
   resp3 = false;
+  database = 0;
   /**
-   * True from a SELECT of another database until `SELECT 0`. Some clients ignore the error of that SELECT, and their
-   * commands must not reach the keys of database 0, which probably belong to another application.
+   * True from a failed SELECT until a successful one. Some clients ignore that error, and their commands must not reach
+   * the keys of the previous database, which probably belong to another application.
    */
-  wantsOtherDatabase = false;
+  hasFailedSelect = false;
+  /** Ends the wait of a blocking command. Undefined unless the client is blocked. */
+  unblock: ((reason: 'timeout' | 'error') => void) | undefined;
   /** The authenticated user, with permissions and quota. Undefined until the client has authenticated. */
   caller: Caller | undefined;
   /**
@@ -85,12 +94,22 @@ export class Session implements Subscriber {
     return !this.resp3 && this.subscriptions > 0;
   }
 
+  /** Differs from `database` after a SELECT inside MULTI. */
+  get databaseOfNextCommand(): number {
+    return this.transaction.database ?? this.database;
+  }
+
+  select(database: number): void {
+    this.database = database;
+    this.hasFailedSelect = false;
+  }
+
   /** Returns the session to the state of a new connection, as the RESET command does. */
   reset(): void {
     this.#broker.unsubscribeAll(this);
     this.transaction.discard();
     this.resp3 = false;
-    this.wantsOtherDatabase = false;
+    this.select(0);
     this.clientInfo.name = '';
     this.caller?.close();
     this.caller = undefined;
@@ -136,11 +155,12 @@ export class Session implements Subscriber {
    */
   runReplicated(command: ReplicatedCommand): Promise<Reply> {
     // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
-    const { args, keys, aclScope } = command;
+    const { args, database = 0, keys, aclScope } = command;
+    const commands = database === 0 ? [args] : [selectCommand(database), args];
     const watched = this.transaction.watchedStampsFor(keys);
-    return this.#run({ commands: [args], keys, resp3: this.resp3, watched, aclScope }, (result) => {
+    return this.#run({ commands, keys, resp3: this.resp3, watched, aclScope }, (result) => {
       if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
-      return postProcessReply(command, result.replies()[0]);
+      return postProcessReply(command, result.replies().at(-1));
     });
   }
 

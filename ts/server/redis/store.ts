@@ -4,6 +4,9 @@ import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-val
 import type { RedisRequest } from '../../client/redis/request.js';
 import type { RedisResult } from '../../client/redis/result.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
+import { resolveRange } from '../../client/range.js';
+import { CHANGE } from '../../proto/change-frames.js';
+import type { WatchKey } from './wait-queues.js';
 import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
@@ -21,6 +24,13 @@ export class RedisStore extends KeyValueClient {
 
   get hasOneShard(): boolean {
     return this.#extension.shardMap.onlyShard !== undefined;
+  }
+
+  /** Implements `WatchKey` of wait-queues.ts. The changes have no values. */
+  async watchKey(key: Buffer, signal: AbortSignal): ReturnType<WatchKey> {
+    const { poller, clock, timeoutMs } = this.#extension;
+    const cursors = await poller.startCursors(resolveRange({ gte: key, lte: key }), clock.now() + timeoutMs, signal);
+    return poller.pollChanges(cursors, (1 << CHANGE.put) | (1 << CHANGE.delete), signal, /* keysOnly */ true);
   }
 
   createChangeFeed(consumer: ChangeFeedConsumer): ChangeFeed {

@@ -13,6 +13,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { Caller } from '../../kv/auth/access-control.js';
+import { selectCommand } from './databases.js';
 import { postProcessReply, type ReplicatedCommand } from './replicated-command.js';
 import { array, catchToReply, OK, type Reply, type ReplyOrPromise, throwRedisError, toByteString } from './replies.js';
 import { type Args, estimateMemoryBytes, REQUEST_BYTES_MAX } from './request-reader.js';
@@ -49,6 +50,8 @@ export class Transaction {
   #queuedBytes = 0;
   /** The memory of the queued commands and watched keys, which counts toward the connection's memory usage. */
   #memoryBytes = 0;
+  /** The database that the last queued SELECT has named. */
+  #database: number | undefined;
   #hasRejectedCommand = false;
   #isWatchInvalid = false;
 
@@ -76,6 +79,15 @@ export class Transaction {
   /** True if a transaction is open, and none of its commands can write. */
   get isReadOnly(): boolean {
     return this.#queue?.every(([command]) => command.isReadOnly) ?? false;
+  }
+
+  get database(): number | undefined {
+    return this.#database;
+  }
+
+  /** A queued SELECT applies to the commands queued after it, but to the connection only once EXEC has run it. */
+  onSelect(database: number): void {
+    if (this.isOpen) this.#database = database;
   }
 
   open(): Reply {
@@ -110,6 +122,7 @@ export class Transaction {
 
   discard(): Reply {
     this.#queue = undefined;
+    this.#database = undefined;
     this.#watched.clear();
     this.#queuedBytes = 0;
     this.#hasRejectedCommand = false;
@@ -168,7 +181,8 @@ export class Transaction {
     if (queue.length === 0 && watched.length === 0) return array([]);
     const steps = queue.map(([command, args]) => prepareStep(command, args));
     const replicated = steps.filter((step) => typeof step !== 'function');
-    const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
+    const { commands, positions } = withSelects(replicated);
+    const keys = replicated.flatMap(({ keys }) => keys);
     // The source of a short script is logged with each call. It is still shared, but encoding would copy it.
     if (encodedBytes(commands) > REQUEST_BYTES_MAX)
       throwRedisError(
@@ -185,8 +199,9 @@ export class Transaction {
       aclScope: caller?.aclScope,
     });
     if (result.hasWatchedKeyChanged) return abortedReply;
+    const allReplies = result.replies();
     // Reversed, so that `pop` returns them in order.
-    const replicatedReplies = result.replies().reverse();
+    const replicatedReplies = positions.map((position) => allReplies[position]).reverse();
     const replies: Reply[] = [];
     // The replies of the commands that run on this node have the same size limit as a request.
     let remainingBytes = REQUEST_BYTES_MAX;
@@ -208,6 +223,16 @@ export class Transaction {
     this.#memoryBytes += bytes;
     this.#onMemoryChange(bytes);
   }
+}
+
+/** Inserts a SELECT wherever the database changes. `positions` tells where the given commands are in the result. */
+function withSelects(replicated: readonly ReplicatedCommand[]): { commands: Args[]; positions: number[] } {
+  const commands: Args[] = [];
+  const positions = replicated.map(({ args, database = 0 }, i) => {
+    if (database !== (replicated[i - 1]?.database ?? 0)) commands.push(selectCommand(database));
+    return commands.push(args) - 1;
+  });
+  return { commands, positions };
 }
 
 /** If preparing the command throws, returns a step that fails with that error, which becomes the command's reply. */

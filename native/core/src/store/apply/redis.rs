@@ -174,6 +174,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let request = Request {
             keys: &mut self,
             received_at_ms,
+            database: 0,
             resp3: command.flags & flag::RESP3 != 0,
         };
         let result = run_commands(request, command, &scripts, &watched);

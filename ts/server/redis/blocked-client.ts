@@ -1,0 +1,173 @@
+// One execution of a blocking command. The state machine never blocks: it replies null if there is nothing to return.
+// This node then waits for a signal from wait-queues.ts, and makes another *attempt* on the keys that have changed.
+//
+// SAFETY: waiting loses no element.
+// Claim:   an element that an attempt pops is sent to the client, and no attempt is repeated for a client that has left.
+// Why:     a timeout, CLIENT UNBLOCK and the end of the connection only set `#interruption`. It is checked before each
+//          further attempt, and takes effect only after the attempt in flight has found nothing.
+// Limit:   as in Redis, an element is lost if the connection breaks while its pop or the reply is in flight.
+// Tested:  test/redis/blocking.test.ts
+import { fromLatin1 } from '../../base/bytes.js';
+import type { Clock, Timer } from '../../base/clock.js';
+import { KiB } from '../../base/limits.js';
+import { storedKey, storedKeys } from './databases.js';
+import { type Reply, throwRedisError, toByteString } from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+import { isValidKey } from './store.js';
+import type { Waiter, WaitQueues } from './wait-queues.js';
+
+const KEYS_MAX = 1_024;
+/** The estimated memory of the watch on one key, without the copies of the key. */
+const WATCH_BYTES = 4 * KiB;
+const KEY_COPIES = 8;
+/** Node's timers fire at once if their delay is longer. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+const NULL_REPLIES = ['*-1\r\n', '$-1\r\n', '_\r\n'];
+const TYPE = fromLatin1('type');
+
+/** What a blocking command waits for. */
+export interface Wait {
+  readonly keys: Args;
+  readonly type: 'list' | 'zset' | 'stream';
+  /** Zero waits indefinitely. It is used only after the state machine has accepted the command. */
+  readonly timeoutMs: number;
+  /** See `Waiter`. */
+  readonly queueName: string;
+  /** True if the command fails when its key is deleted or changes its type. Otherwise it keeps waiting. */
+  readonly needsKey: boolean;
+  /** Returns the command restricted to some of the objects in `keys`. */
+  argsFor(keys: Args): Args;
+}
+
+type Interruption = 'timeout' | 'error' | 'disconnect';
+type Attempt = (args: Args) => Promise<Reply>;
+
+export class BlockedClient implements Waiter {
+  readonly queueName: string;
+  readonly wakesOnDelete: boolean;
+  readonly #session: Session;
+  readonly #wait: Wait;
+  readonly #queues: WaitQueues;
+  readonly #clock: Clock;
+  /** Maps the stored keys to the command's arguments. */
+  readonly #keys = new Map<string, Buffer>();
+  /** The keys that were signalled since the last attempt began. */
+  #signalled = new Set<string>();
+  /** The signalled keys of the last attempt, until it has found them empty. */
+  #attempted = new Set<string>();
+  #interruption: Interruption | undefined;
+  #wake: (() => void) | undefined;
+  #timer: Timer | undefined;
+
+  constructor(session: Session, wait: Wait, queues: WaitQueues, clock: Clock) {
+    if (wait.keys.length > KEYS_MAX)
+      throwRedisError(`ERR a blocking command can wait for at most ${KEYS_MAX} keys; use several connections`);
+    this.queueName = wait.queueName;
+    this.wakesOnDelete = wait.needsKey;
+    this.#session = session;
+    this.#wait = wait;
+    this.#queues = queues;
+    this.#clock = clock;
+    for (const key of wait.keys) {
+      const stored = storedKey(session.database, key);
+      if (isValidKey(stored)) this.#keys.set(toByteString(stored), key);
+    }
+  }
+
+  signal(key: string): void {
+    this.#signalled.add(key);
+    this.#wake?.();
+  }
+
+  interrupt(reason: Interruption): void {
+    if (this.#interruption !== 'disconnect') this.#interruption = reason;
+    this.#wake?.();
+  }
+
+  async run(firstAttempt: () => Promise<Reply>, retry: Attempt): Promise<Reply> {
+    const deadline = this.#clock.now() + this.#wait.timeoutMs;
+    const endBlocking = this.#session.connection.beginBlocking(() => this.interrupt('disconnect'));
+    for (const key of this.#keys.keys()) this.#queues.join(key, this);
+    try {
+      const reply = await firstAttempt();
+      if (!NULL_REPLIES.includes(reply)) return reply;
+      if (this.#wait.timeoutMs !== 0) this.#interruptAt(deadline);
+      return await this.#block(retry);
+    } finally {
+      this.#timer?.cancel();
+      endBlocking();
+      for (const key of this.#keys.keys())
+        this.#queues.leave(key, this, this.#signalled.has(key) || this.#attempted.has(key));
+    }
+  }
+
+  #interruptAt(deadline: number): void {
+    const ms = Math.ceil(deadline - this.#clock.now());
+    if (ms > 0) this.#timer = this.#clock.after(Math.min(ms, TIMER_MS_MAX), () => this.#interruptAt(deadline));
+    else this.interrupt('timeout');
+  }
+
+  /** Charges the watches to the user's quota and the connection's memory while the client waits. */
+  async #block(retry: Attempt): Promise<Reply> {
+    const session = this.#session;
+    const rejection = session.caller?.checkWatchLimit(this.#keys.size);
+    if (rejection !== undefined) throw rejection;
+    const bytes = this.#wait.keys.reduce((sum, key) => sum + WATCH_BYTES + KEY_COPIES * key.length, 0);
+    session.caller?.setWatchCount(session.subscriptions + this.#keys.size);
+    session.connection.trackMemory(bytes);
+    session.unblock = (reason) => this.interrupt(reason);
+    try {
+      if (this.#interruption === undefined) for (const key of this.#keys.keys()) this.#queues.watch(key);
+      return (await this.#retryOnSignals(retry)) ?? this.#interruptionReply();
+    } finally {
+      session.unblock = undefined;
+      session.connection.trackMemory(-bytes);
+      session.caller?.setWatchCount(session.subscriptions);
+    }
+  }
+
+  /** Returns undefined if the wait is interrupted. */
+  async #retryOnSignals(retry: Attempt): Promise<Reply | undefined> {
+    while (this.#interruption === undefined) {
+      if (this.#signalled.size === 0) {
+        await new Promise<void>((resolve) => {
+          this.#wake = resolve;
+        });
+        continue;
+      }
+      [this.#attempted, this.#signalled] = [this.#signalled, new Set()];
+      const keys = [...this.#keys].filter(([stored]) => this.#attempted.has(stored)).map(([, key]) => key);
+      const reply = await this.#retryKeys(keys, retry);
+      if (reply !== undefined) return reply;
+      if (this.#interruption === undefined) this.#attempted.clear();
+    }
+    return undefined;
+  }
+
+  /** As in Redis, a key that has received a value of another type does not end the wait. */
+  async #retryKeys(keys: Args, retry: Attempt): Promise<Reply | undefined> {
+    let reply = await retry(this.#wait.argsFor(keys));
+    if (reply.startsWith('-WRONGTYPE') && !this.#wait.needsKey) {
+      const usable = await this.#keysOfAwaitedType(keys);
+      if (usable.length === 0 || this.#interruption !== undefined) return undefined;
+      reply = await retry(this.#wait.argsFor(usable));
+    }
+    return NULL_REPLIES.includes(reply) ? undefined : reply;
+  }
+
+  async #keysOfAwaitedType(candidates: Args): Promise<Args> {
+    const keys = storedKeys(this.#session.database, candidates);
+    const commands = keys.map((key) => [TYPE, key]);
+    const types = (await this.#session.runInStateMachine({ commands, keys, resp3: false })).replies();
+    return candidates.filter((_, i) => types[i] === `+${this.#wait.type}\r\n`);
+  }
+
+  #interruptionReply(): Reply {
+    if (this.#interruption === 'error') throwRedisError('UNBLOCKED client unblocked via CLIENT UNBLOCK');
+    if (this.#interruption === 'timeout') return this.#session.resp3 ? '_\r\n' : '*-1\r\n';
+    // The command gets no reply, so a client that reconnects sends it again. The commands after it must not run.
+    this.#session.connection.end();
+    return '';
+  }
+}

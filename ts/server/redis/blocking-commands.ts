@@ -1,0 +1,118 @@
+// The blocking commands, such as BLPOP and XREAD: which keys each of them waits for, and for how long.
+// blocked-client.ts does the waiting. In MULTI and in scripts these commands do not block, and this file is not used.
+import { fromLatin1 } from '../../base/bytes.js';
+import type { Clock } from '../../base/clock.js';
+import { REDIS_COMMANDS, type RedisCommandSpec, streamReadLayout } from '../../proto/redis-commands.js';
+import { BlockedClient, type Wait } from './blocked-client.js';
+import { argAt, type Command, type Commands } from './command.js';
+import { storedKey } from './databases.js';
+import { logCommand } from './log-command.js';
+import { lowerCaseArg, type Reply, throwRedisError, toByteString } from './replies.js';
+import type { Args } from './request-reader.js';
+import type { Session } from './session.js';
+import { WaitQueues, type WatchKey } from './wait-queues.js';
+
+const XLASTID = fromLatin1('xlastid');
+/** The readers of a group with a longer name do not share a queue, so a change signals all of them. */
+const GROUP_NAME_BYTES_MAX = 1_024;
+
+/** Returns undefined if the command does not block with these arguments. */
+type WaitOf = (args: Args, session: Session) => Wait | undefined;
+
+function popWait(type: Wait['type'], keys: Args, seconds: Buffer | undefined, argsFor: Wait['argsFor']): Wait {
+  return { keys, type, timeoutMs: 1000 * Number(toByteString(seconds)), queueName: type, needsKey: false, argsFor };
+}
+
+/** `BLPOP key… timeout` */
+function pop(type: Wait['type']): WaitOf {
+  return (args) =>
+    popWait(type, args.slice(1, -1), args.at(-1), (keys) => [argAt(args, 0), ...keys, ...args.slice(-1)]);
+}
+
+/** `BLMPOP timeout numkeys key… option…` */
+function multiPop(type: Wait['type']): WaitOf {
+  return (args) => {
+    const allKeys = REDIS_COMMANDS.blmpop.keys(args);
+    const [head, options] = [args.slice(0, 2), args.slice(3 + allKeys.length)];
+    return popWait(type, allKeys, args[1], (keys) => [...head, fromLatin1(String(keys.length)), ...keys, ...options]);
+  };
+}
+
+/** `BLMOVE source destination … timeout` */
+const move: WaitOf = (args) => popWait('list', args.slice(1, 2), args.at(-1), () => args);
+
+/** `XREAD option… STREAMS key… id…` */
+const streamRead: WaitOf = (args, session) => {
+  const { timeoutIndex, groupIndex, keysIndex, idsIndex } = streamReadLayout(args);
+  if (timeoutIndex === undefined) return undefined;
+  const allKeys = args.slice(keysIndex, idsIndex);
+  const group = groupIndex === undefined ? undefined : args[groupIndex];
+  const sharesQueue = group !== undefined && group.length <= GROUP_NAME_BYTES_MAX;
+  const idOf = (key: Buffer): Buffer => argAt(args, idsIndex + allKeys.indexOf(key));
+  return {
+    keys: allKeys,
+    type: 'stream',
+    timeoutMs: Number(lowerCaseArg(args[timeoutIndex])),
+    queueName: sharesQueue ? `group ${toByteString(group)}` : `client ${session.id}`,
+    needsKey: group !== undefined,
+    argsFor: (keys) => [...args.slice(0, keysIndex), ...keys, ...keys.map(idOf)],
+  };
+};
+
+/** Replaces each ID `$` of an XREAD with the stream's last ID, so that all attempts read from the same position. */
+async function resolveLastIds(session: Session, args: Buffer[]): Promise<void> {
+  const { keysIndex, idsIndex } = streamReadLayout(args);
+  const streamCount = idsIndex - keysIndex;
+  const indexes = [...args.keys()].filter((index) => index >= idsIndex && lowerCaseArg(args[index]) === '$');
+  // The state machine rejects a command whose keys and IDs differ in number.
+  if (indexes.length === 0 || idsIndex + streamCount !== args.length) return;
+  const keys = indexes.map((index) => storedKey(session.database, argAt(args, index - streamCount)));
+  const commands = keys.map((key) => [XLASTID, key]);
+  const replies = (await session.runInStateMachine({ commands, keys, resp3: false })).replies();
+  for (const [i, index] of indexes.entries()) {
+    const [header = '', id = ''] = replies[i]?.split('\r\n') ?? [];
+    args[index] = header.startsWith('-') ? throwRedisError(header.slice(1)) : fromLatin1(id);
+  }
+}
+
+function blockingCommand(spec: RedisCommandSpec, waitOf: WaitOf, queues: WaitQueues, clock: Clock): Command {
+  const command = logCommand(spec);
+  const run = (session: Session, received: Args): Promise<Reply> => {
+    const { database, caller } = session;
+    const args = [...received];
+    const attempt = (words: Args): Promise<Reply> =>
+      session.runReplicated(command.replicated(session, words, database));
+    const wait = waitOf(args, session);
+    if (wait === undefined) return attempt(args);
+    const firstAttempt = async (): Promise<Reply> => {
+      if (spec === REDIS_COMMANDS.xread) await resolveLastIds(session, args);
+      return await attempt(args);
+    };
+    return new BlockedClient(session, wait, queues, clock).run(firstAttempt, (words) => {
+      // The rights may have changed during the wait. Each attempt also counts towards the user's quota.
+      const bytes = words.reduce((sum, word) => sum + word.length, 0);
+      const rejection = caller?.authorize(() => command.permissions(words, database), undefined, bytes);
+      return rejection === undefined ? attempt(words) : Promise.reject(rejection);
+    });
+  };
+  return { ...command, ordering: 'exclusive', mayBlock: true, run };
+}
+
+export function blockingCommands(watchKey: WatchKey, clock: Clock): Commands {
+  const queues = new WaitQueues(watchKey, clock);
+  const waits: [keyof typeof REDIS_COMMANDS, WaitOf][] = [
+    ['blpop', pop('list')],
+    ['brpop', pop('list')],
+    ['blmpop', multiPop('list')],
+    ['blmove', move],
+    ['brpoplpush', move],
+    ['bzpopmin', pop('zset')],
+    ['bzpopmax', pop('zset')],
+    ['bzmpop', multiPop('zset')],
+    ['xread', streamRead],
+    ['xreadgroup', streamRead],
+  ];
+  return Object.fromEntries(
+    waits.map(([name, waitOf]) => [name, blockingCommand(REDIS_COMMANDS[name], waitOf, queues, clock)]),
+  );
+}

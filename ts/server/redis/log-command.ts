@@ -1,0 +1,56 @@
+// Turns an entry of the table in ts/proto/redis-commands.ts into a command that goes through the Raft log.
+import { keyPermission, type Permission } from '../../kv/auth/access-control.js';
+import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
+import { argAt, type Command, type Commands } from './command.js';
+import { storedKey, storedKeys } from './databases.js';
+import { lowerCaseArg } from './replies.js';
+import type { Args } from './request-reader.js';
+
+type LogCommand = Command & Required<Pick<Command, 'permissions' | 'replicated'>>;
+
+const needs = (right: 'read' | 'write', keys: Args): Permission[] => keys.map((key) => keyPermission(right, key));
+
+/** Even if the command only reads, it runs concurrently only with the writes of its connection's pipeline. */
+export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKeys }: RedisCommandSpec): LogCommand {
+  return {
+    arity,
+    ordering: 'write',
+    isLogRead: !isWrite,
+    mayRetry: hasUndeclaredKeys === true,
+    permissions: (args, database) => [
+      ...(keys === writtenKeys ? [] : needs('read', storedKeys(database, keys(args)))),
+      ...needs('write', storedKeys(database, writtenKeys(args))),
+    ],
+    replicated: ({ caller }, args, database) => ({
+      args,
+      database,
+      keys: storedKeys(database, keys(args)),
+      aclScope: hasUndeclaredKeys && caller?.aclScope,
+    }),
+  };
+}
+
+/** Defines MOVE or COPY, whose target may be in another database. The state machine rejects an invalid index. */
+function transferCommand(arity: number, targetOf: (args: Args) => [key: Buffer, index: Buffer | undefined]): Command {
+  const keys = (args: Args, database: number): Args => {
+    const [target, index] = targetOf(args);
+    const targetDatabase = index === undefined ? database : Number(lowerCaseArg(index));
+    return [storedKey(database, argAt(args, 1)), storedKey(targetDatabase, target)];
+  };
+  return {
+    arity,
+    ordering: 'write',
+    permissions: (args, database) => needs('write', keys(args, database)),
+    replicated: (_, args, database) => ({ args, database, keys: keys(args, database) }),
+  };
+}
+
+export const LOG_COMMANDS: Commands = {
+  ...Object.fromEntries(Object.entries(REDIS_COMMANDS).map(([name, spec]) => [name, logCommand(spec)])),
+  move: transferCommand(3, (args) => [argAt(args, 1), args[2]]),
+  // If the option DB is repeated, the last one counts.
+  copy: transferCommand(-3, (args) => [
+    argAt(args, 2),
+    args.findLast((_, i) => i > 3 && lowerCaseArg(args[i - 1]) === 'db'),
+  ]),
+};
