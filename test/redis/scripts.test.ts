@@ -17,8 +17,17 @@ const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown]
     'redis.call("set", "k", 2^53).ok, redis.call("get", "k"), redis.call("keys", "[j-l]*")',
     ['OK', '9007199254740992', ['k']],
   ],
-  ['pcall(redis.call, "eval", "", 0)', [null, 'ERR Unknown Redis command called from script']],
+  ['pcall(redis.call, "eval", "", 0)', [null, "ERR Unknown Redis command called from script: 'eval'"]],
   ['cjson.encode(cjson.decode([[{"a":[1,2.5,null,"x"]}]]))', ['{"a":[1,2.5,null,"x"]}']],
+  ['cjson.encode({"a/\\n\\1", {}, [4] = true}), #cjson.encode("\\255")', ['["a\\/\\n\\u0001",{},null,true]', 3]],
+  ['cmsgpack.pack({1, -200, {a = true}}, {}):byte(1, -1)', [0x93, 1, 0xd1, 0xff, 0x38, 0x81, 0xa1, 97, 0xc3, 0x90]],
+  [
+    'cjson.encode({cmsgpack.unpack(cmsgpack.pack(0.1, 1.5, -2^40, 2^53, {[2] = "b"}))})',
+    ['[0.1,1.5,-1099511627776,9007199254740992,[null,"b"]]'],
+  ],
+  ['cmsgpack.unpack("\\147\\1\\192\\3")[3], cmsgpack.unpack_one("abc", 1)', [3, 2, 98]],
+  ['cmsgpack.unpack_limit("abc", 5, 1)', [-1, 98, 99]],
+  ['pcall(cmsgpack.unpack, "\\221\\255\\255\\255\\255"), (pcall(cmsgpack.unpack, "\\129\\192\\1"))', [null, null]],
   ['bit.tohex(bit.bxor(-1, 255)), redis.sha1hex(""):sub(1, 4), math.pow(2, 10)', ['ffffff00', 'da39', 1024]],
   ['("key = 12"):find("(%a+)%s*=%s*()(%d-)$")', [1, 8, 'key', 7, '12']],
   ['("f(a(b))c"):match("%b()"), ("a]-"):match("[]-]+"), ("a.b"):find(".", 1, true)', ['(a(b))', ']-', 2, 2]],
@@ -48,6 +57,7 @@ redisTest('a script can use the libraries that Redis provides, and cannot escape
 /** Expressions whose results C leaves to the processor, the compiler or the C library. */
 const PLATFORM_CASES: readonly (readonly [expression: string, result: unknown])[] = [
   ['0/0 .. "", -(0/0) .. "", ("%f %5G"):format(0/0, -(0/0)), -1/0 .. ""', ['nan', 'nan', 'nan   NAN', '-inf']],
+  ['cmsgpack.pack(0/0) == cmsgpack.pack(-(0/0))', [1]],
   ['("%d %d %d"):format(1e30, -1e30, 0/0)', ['9223372036854775807 -9223372036854775808 0']],
   ['("%x %x %#d %05s"):format(-1, 1e30, 1, "a")', ['ffffffffffffffff ffffffffffffffff 1     a']],
   ['("abc"):sub(2, 1e30), ("abc"):sub(1e30), select(2, math.frexp(1/0))', ['bc', '', 0]],
@@ -103,6 +113,8 @@ const EXPENSIVE_SCRIPTS = [
   'local t = {} for i = 1, 98 do t = setmetatable({}, {__index = t}) end for i = 1, 5e5 do local _ = t.x end',
   'local t = {} for i = 1, 1e4 do t[2^52 + i * 2^32 + 2^20 - i] = 1 end',
   `local a return ${'a or '.repeat(13_000)} a`,
+  'cmsgpack.unpack(("a"):rep(1e6))',
+  'local s, t = ("a"):rep(1e6), {} for i = 1, 1e4 do t[i] = s end cmsgpack.pack(t)',
   `cjson.decode('[' .. ('{"":0},'):rep(1e5) .. '0]')`,
 ];
 

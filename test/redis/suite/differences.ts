@@ -3,11 +3,7 @@ export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
   'values are limited to 1 MiB': ['Very big payload in GET/SET'],
   'the command is not supported': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
   'an unconditional write does not check whether its key is new': ['Keyspace notifications: new key test'],
-  'cmsgpack, loadstring and cjson settings are not supported': [
-    'cmsgpack',
-    'Binary code loading failed',
-    'JSON smoke test',
-  ],
+  'loadstring and cjson settings are not supported': ['Binary code loading failed', 'JSON smoke test'],
   'INFO does not count scripts': ['SCRIPTING FLUSH ASYNC'],
   'all replicas must generate the same random numbers': ['random numbers are random now'],
   'a script may modify its libraries, because each script gets fresh copies': [

@@ -7,7 +7,7 @@ use super::{RedisError, RedisResult, ScriptHost, Value, array_items, script_erro
 
 /// The cost of encoding or decoding one byte of JSON, relative to copying one byte.
 const BYTE_COST: usize = 16;
-/// The memory that an object, and an element of an array or object, take during a conversion. The
+/// The memory that an object, and an element of an array or object, take while it is decoded. The
 /// text `{"":0},` has only seven bytes, so `BYTE_COST` does not cover them.
 const OBJECT_COST: usize = 1024;
 const ELEMENT_COST: usize = 128;
@@ -50,12 +50,15 @@ fn json_to_lua(json: Json) -> Value<'static> {
     }
 }
 
-pub(super) fn encode(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<String> {
-    Ok(lua_to_json(host, value)?.to_string())
+/// As in Redis, fields keep the order of their table, and strings may hold any bytes.
+pub(super) fn encode(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Vec<u8>> {
+    let mut out = Vec::with_capacity(ELEMENT_COST);
+    write_value(host, value, &mut out)?;
+    Ok(out)
 }
 
-fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json> {
-    Ok(match value {
+fn write_value(host: &mut dyn ScriptHost, value: &Value<'_>, out: &mut Vec<u8>) -> RedisResult<()> {
+    let scalar = match value {
         // `Nil` is Lua's `nil`, and `Null` is `cjson.null`.
         Value::Nil | Value::Null => Json::Null,
         Value::Boolean(boolean) => Json::Bool(*boolean),
@@ -63,46 +66,78 @@ fn lua_to_json(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<Json
         Value::Number(number) if *number as i64 as f64 == *number => Json::from(*number as i64),
         Value::Number(number) if number.is_finite() => Json::from(*number),
         Value::Number(_) => return script_error("Cannot serialise number: must not be NaN or Inf"),
-        Value::Text(_) => Json::String(json_string(host, value)?),
-        Value::Table(pairs) => table_to_json(host, pairs)?,
+        Value::Text(_) => return write_string(host, value, out),
+        Value::Table(pairs) => return write_table(host, pairs, out),
         Value::Function => return script_error("Cannot serialise function: type not supported"),
         Value::TooDeep => return Err(NESTED_TOO_DEEPLY),
-    })
+    };
+    serde_json::to_writer(out, &scalar).expect("writing to a Vec cannot fail");
+    Ok(())
 }
 
 /// Encodes a table as an array if it is not empty and all keys are positive integers, and as an
 /// object otherwise.
-fn table_to_json(host: &mut dyn ScriptHost, pairs: &[(Value<'_>, Value<'_>)]) -> RedisResult<Json> {
-    // Match on the highest key: `None` if any key is not a positive integer, and 0 for an empty
-    // table.
+fn write_table(
+    host: &mut dyn ScriptHost,
+    pairs: &[(Value<'_>, Value<'_>)],
+    out: &mut Vec<u8>,
+) -> RedisResult<()> {
+    // Match on the highest key: `None` if any key is not a positive integer.
     match pairs.iter().try_fold(0, |max_index, (key, _)| {
         Some(key.as_index()?.max(max_index))
     }) {
+        Some(0) => out.extend(b"{}"),
         // lua-cjson's default rule: reject an array that has more than 10 slots, of which over half
         // are empty.
         Some(max_index) if max_index > (2 * pairs.len()).max(10) => {
-            script_error("Cannot serialise table: excessively sparse array")
+            return script_error("Cannot serialise table: excessively sparse array");
         }
-        Some(max_index @ 1..) => array_items(pairs, max_index)
-            .iter()
-            .map(|item| lua_to_json(host, item.unwrap_or(&Value::Nil)))
-            .collect(),
-        _ => {
-            host.charge(OBJECT_COST)?;
-            pairs
-                .iter()
-                .map(|(key, value)| Ok((json_string(host, key)?, lua_to_json(host, value)?)))
-                .collect()
+        Some(max_index) => {
+            for (index, item) in array_items(pairs, max_index).iter().enumerate() {
+                out.push(if index == 0 { b'[' } else { b',' });
+                write_value(host, item.unwrap_or(&Value::Nil), out)?;
+            }
+            out.push(b']');
+        }
+        None => {
+            for (index, (key, value)) in pairs.iter().enumerate() {
+                out.push(if index == 0 { b'{' } else { b',' });
+                write_string(host, key, out)?;
+                out.push(b':');
+                write_value(host, value, out)?;
+            }
+            out.push(b'}');
         }
     }
+    Ok(())
 }
 
-/// Converts a Lua string, or a table key (which may also be a number), to the text of a JSON
-/// string.
-fn json_string(host: &mut dyn ScriptHost, value: &Value<'_>) -> RedisResult<String> {
+/// Writes a Lua string, or a table key (which may also be a number), as a JSON string.
+fn write_string(
+    host: &mut dyn ScriptHost,
+    value: &Value<'_>,
+    out: &mut Vec<u8>,
+) -> RedisResult<()> {
     let Some(text) = value.as_bytes() else {
         return script_error("Cannot serialise table: a key must be a number or string");
     };
     host.charge(BYTE_COST * text.len())?;
-    String::from_utf8(text.into()).or_else(|_| script_error("Cannot serialise string: not UTF-8"))
+    let hex = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
+    out.push(b'"');
+    for &byte in &*text {
+        match byte {
+            b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
+            0x08 => out.extend(b"\\b"),
+            b'\t' => out.extend(b"\\t"),
+            b'\n' => out.extend(b"\\n"),
+            0x0c => out.extend(b"\\f"),
+            b'\r' => out.extend(b"\\r"),
+            _ if byte.is_ascii_control() => {
+                out.extend([b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 15)])
+            }
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'"');
+    Ok(())
 }

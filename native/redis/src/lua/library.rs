@@ -2,7 +2,7 @@
 //! sets up a script's globals, makes them available to scripts.
 
 use super::value::to_number;
-use super::{RedisResult, ScriptHost, Value, format, json, patterns, script_error};
+use super::{RedisResult, ScriptHost, Value, format, json, msgpack, patterns, script_error};
 
 /// The error for a call that matches no function's signature.
 const BAD_ARGUMENTS: &str = "wrong number of arguments, or one of a wrong type";
@@ -45,6 +45,12 @@ pub fn call_library(
         // `cjson.encode` and `cjson.decode`.
         (b"encode", [value]) => Value::text(json::encode(host, value)?),
         (b"decode", [Text(text)]) => json::decode(host, text)?,
+        // `cmsgpack`.
+        (b"pack", [_, ..]) => Value::text(msgpack::pack(host, args)?),
+        (b"unpack", [Text(input), ..]) => return msgpack::unpack(host, &mut &**input, usize::MAX),
+        (b"unpack_limit", [Text(input), Number(limit), Number(offset)]) => {
+            return msgpack::unpack_limit(host, input, *limit, *offset);
+        }
         _ => {
             let numbers: Option<Vec<f64>> = args.iter().map(to_number).collect();
             let result = numbers

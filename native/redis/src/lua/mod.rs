@@ -23,6 +23,7 @@ mod format;
 mod json;
 mod library;
 mod meter;
+mod msgpack;
 mod patterns;
 mod sandbox;
 mod value;

@@ -142,6 +142,10 @@ end
 
 cjson = add_host_functions({ null = null }, 'encode', 'decode')
 
+cmsgpack = add_host_functions({}, 'pack', 'unpack')
+function cmsgpack.unpack_limit(s, limit, offset) return host('unpack_limit', s, integer(limit), integer(offset, 0)) end
+function cmsgpack.unpack_one(s, offset) return host('unpack_limit', s, 1, integer(offset, 0)) end
+
 redis = add_host_functions({
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   log = function() end,
