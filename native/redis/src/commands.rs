@@ -9,7 +9,7 @@ use super::collection::{copy_value, delete_if_exists};
 use super::expiry::{self, TimeUnit};
 use super::{
     Event, RedisResult, Reply, Request, command_error, glob, hashes, lists, set_algebra, sets,
-    sorted_sets, strings,
+    sorted_sets, streams, strings,
 };
 
 /// The amount that every command charges to the request's cost budget, a deterministic limit on its
@@ -24,6 +24,11 @@ type FamilyDispatch = fn(&mut Request<'_>, &str, &[&[u8]]) -> Option<RedisResult
 
 /// The families of commands in other files, with the names of their reads and their writes.
 const FAMILIES: &[(FamilyDispatch, &str, &str)] = &[
+    (
+        streams::dispatch,
+        streams::READ_COMMANDS,
+        streams::WRITE_COMMANDS,
+    ),
     (
         hashes::dispatch,
         hashes::READ_COMMANDS,

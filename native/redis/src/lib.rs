@@ -34,6 +34,7 @@ mod set_algebra;
 mod sets;
 mod sorted_sets;
 mod stored_script;
+mod streams;
 mod strings;
 mod value_type;
 

@@ -479,9 +479,7 @@ impl<'k> Collection<'k> {
             let item = node::entries_from(leaf, offset).next()?;
             (item.key == key).then(|| item.value.to_vec())
         })?;
-        request
-            .keys
-            .charge(key.len() + value.as_ref().map_or(0, Vec::len))?;
+        request.keys.charge(value.as_ref().map_or(0, Vec::len))?;
         Ok((path, value))
     }
 

@@ -106,7 +106,14 @@ impl Pages<'_> {
         target: Target<'_>,
         read: impl FnOnce(&[u8], usize) -> T,
     ) -> RedisResult<(Path, T)> {
-        self.keys.charge(SEARCH_COST)?;
+        self.keys.charge(
+            SEARCH_COST
+                + root.node.len() / 2
+                + match target {
+                    Target::Rank(_) => 0,
+                    Target::Key(key) => key.len(),
+                },
+        )?;
         let height = node::height(&root.node);
         let (mut ancestors, mut page, mut rank) = (Vec::with_capacity(height.into()), None, 0);
         for _ in 0..height {

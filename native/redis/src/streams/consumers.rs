@@ -1,0 +1,350 @@
+//! The commands that manage consumer groups and their pending entries.
+
+use super::group::{Group, Pending, UNKNOWN_COUNT, idle_ms};
+use super::stream::{Id, entry_reply, id_reply, parse_id, parse_id_range, parse_ids};
+use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name};
+use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
+
+/// XAUTOCLAIM examines at most this many pending entries for each one that it may claim.
+const ATTEMPTS_PER_CLAIM: usize = 10;
+
+/// `context` ends the error message.
+pub(super) fn open_existing<'k>(
+    request: &mut Request<'_>,
+    key: &'k [u8],
+    name: &'k [u8],
+    context: &str,
+) -> RedisResult<Group<'k>> {
+    Some(Group::open(request, key, name)?)
+        .filter(|group| group.exists)
+        .ok_or_else(|| {
+            let [key, name] = [key, name].map(String::from_utf8_lossy);
+            RedisError::Error(format!(
+                "NOGROUP No such key '{key}' or consumer group '{name}'{context}"
+            ))
+        })
+}
+
+pub(super) fn no_such_group<T>(key: &[u8], name: &[u8]) -> RedisResult<T> {
+    let [key, name] = [key, name].map(String::from_utf8_lossy);
+    Err(RedisError::Error(format!(
+        "NOGROUP No such consumer group '{name}' for key name '{key}'"
+    )))
+}
+
+/// Parses MKSTREAM and ENTRIESREAD.
+fn parse_group_options(subcommand: &str, mut options: &[&[u8]]) -> RedisResult<(bool, i64)> {
+    let (mut creates_stream, mut entries_read) = (false, UNKNOWN_COUNT);
+    while let Some(option) = options.split_off_first() {
+        match (&*lowercase_name(option), options) {
+            ("mkstream", _) if subcommand == "create" => creates_stream = true,
+            ("entriesread", [value, rest @ ..]) => {
+                (entries_read, options) = (integer(value)?, rest)
+            }
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    match entries_read {
+        UNKNOWN_COUNT.. => Ok((creates_stream, entries_read)),
+        _ => command_error("value for ENTRIESREAD must be positive or -1"),
+    }
+}
+
+/// Implements XGROUP.
+pub(super) fn manage(
+    request: &mut Request<'_>,
+    subcommand: &str,
+    key: &[u8],
+    name: &[u8],
+    args: &[&[u8]],
+) -> RedisResult {
+    let (creates_stream, entries_read) =
+        parse_group_options(subcommand, args.get(1..).unwrap_or_default())?;
+    let mut group = Group::open(request, key, name)?;
+    if !group.stream.exists() && !creates_stream {
+        return command_error(
+            "The XGROUP subcommand requires the key to exist. Create the stream first, or pass MKSTREAM to XGROUP CREATE",
+        );
+    }
+    let (event, reply) = match (subcommand, args) {
+        ("destroy", []) if group.exists => {
+            return group.destroy(request).map(|()| Reply::Integer(1));
+        }
+        ("destroy", []) => return Ok(Reply::Integer(0)),
+        ("create", _) if group.exists => {
+            return Err(RedisError::Error(
+                "BUSYGROUP Consumer Group name already exists".into(),
+            ));
+        }
+        _ if subcommand != "create" && !group.exists => return no_such_group(key, name),
+        ("create" | "setid", [id, ..]) => {
+            group.entries_read = entries_read;
+            group.last_delivered = match *id {
+                b"$" => group.stream.last_id,
+                b"-" if group.exists => 0,
+                _ => parse_id(id, 0)?,
+            };
+            (
+                if group.exists {
+                    Event::XGroupSetId
+                } else {
+                    Event::XGroupCreate
+                },
+                Reply::ok(),
+            )
+        }
+        ("createconsumer", [consumer]) if group.has_consumer(request, consumer)? => {
+            return Ok(Reply::Integer(0));
+        }
+        ("createconsumer", [consumer]) => {
+            (group.touch_consumer(request, consumer)?, Reply::Integer(1))
+        }
+        ("delconsumer", [consumer]) => (
+            Event::XGroupDelConsumer,
+            Reply::count(group.delete_consumer(request, consumer)?),
+        ),
+        _ => return command_error(SYNTAX_ERROR),
+    };
+    group.save(request, event).map(|()| reply)
+}
+
+pub(super) fn acknowledge(
+    request: &mut Request<'_>,
+    key: &[u8],
+    name: &[u8],
+    ids: &[&[u8]],
+) -> RedisResult {
+    let (mut group, mut count) = (Group::open(request, key, name)?, 0);
+    if group.exists {
+        for id in parse_ids(ids)? {
+            count += i64::from(group.remove_pending(request, id)?);
+        }
+        group.save(request, Event::Silent)?;
+    }
+    Ok(Reply::Integer(count))
+}
+
+/// Implements XPENDING without a range.
+pub(super) fn summarize_pending(request: &mut Request<'_>, key: &[u8], name: &[u8]) -> RedisResult {
+    let group = open_existing(request, key, name, "")?;
+    let ranks = group.pending_ranks(request, None, 0..=Id::MAX)?;
+    if ranks.is_empty() {
+        return Ok(Reply::Array(vec![
+            Reply::Integer(0),
+            Reply::Null,
+            Reply::Null,
+            Reply::NullArray,
+        ]));
+    }
+    let mut owners = Vec::new();
+    for (consumer, _) in group.consumers(request)? {
+        if let count @ 1.. = group
+            .pending_ranks(request, Some(&consumer), 0..=Id::MAX)?
+            .len()
+        {
+            owners.push(Reply::Array(vec![
+                Reply::Bulk(consumer),
+                Reply::Bulk(count.to_string().into()),
+            ]));
+        }
+    }
+    let [first, last] = [ranks.start, ranks.end - 1].map(|rank| group.pending_at(request, rank));
+    Ok(Reply::Array(vec![
+        Reply::count(ranks.len()),
+        id_reply(first?.id),
+        id_reply(last?.id),
+        Reply::Array(owners),
+    ]))
+}
+
+pub(super) fn list_pending(
+    request: &mut Request<'_>,
+    key: &[u8],
+    name: &[u8],
+    args: &[&[u8]],
+) -> RedisResult {
+    let (idle_ms_min, args) = match args {
+        [option, ms, rest @ ..] if lowercase_name(option) == "idle" => (integer(ms)?, rest),
+        _ => (0, args),
+    };
+    let ([start, end, count] | [start, end, count, _]) = args else {
+        return command_error(SYNTAX_ERROR);
+    };
+    let (count, ids) = (integer(count)?, parse_id_range(start, end)?);
+    let (group, mut replies) = (open_existing(request, key, name, "")?, Vec::new());
+    let mut ranks = group.pending_ranks(request, args.get(3).copied(), ids)?;
+    while (replies.len() as i64) < count
+        && let Some(rank) = ranks.next()
+    {
+        let pending = group.pending_at(request, rank)?;
+        let idle_ms = idle_ms(request, pending.delivered_at);
+        if idle_ms >= idle_ms_min {
+            replies.push(Reply::Array(vec![
+                id_reply(pending.id),
+                Reply::Bulk(pending.consumer),
+                Reply::Integer(idle_ms),
+                Reply::Integer(pending.delivery_count),
+            ]));
+        }
+    }
+    Ok(Reply::Array(replies))
+}
+
+/// One XCLAIM or XAUTOCLAIM: its options, and its results so far.
+struct Claim<'a> {
+    consumer: &'a [u8],
+    idle_ms_min: i64,
+    delivered_at: i64,
+    delivery_count: Option<i64>,
+    is_forced: bool,
+    returns_only_ids: bool,
+    claimed: Vec<Reply>,
+    deleted: Vec<Reply>,
+}
+
+impl<'a> Claim<'a> {
+    fn new(request: &Request<'_>, consumer: &'a [u8], idle_ms_min: &[u8]) -> RedisResult<Self> {
+        Ok(Claim {
+            consumer,
+            idle_ms_min: integer(idle_ms_min)?,
+            delivered_at: request.received_at_ms,
+            delivery_count: None,
+            is_forced: false,
+            returns_only_ids: false,
+            claimed: Vec::new(),
+            deleted: Vec::new(),
+        })
+    }
+
+    /// Claims one entry if it has been idle for long enough, or forgets it if it was deleted.
+    fn attempt(
+        &mut self,
+        request: &mut Request<'_>,
+        group: &mut Group<'_>,
+        id: Id,
+    ) -> RedisResult<()> {
+        let Some(fields) = group.stream.fields(request, id)? else {
+            self.deleted.push(id_reply(id));
+            return group.remove_pending(request, id).map(drop);
+        };
+        let old_count = match group.pending(request, id)? {
+            Some(old) if idle_ms(request, old.delivered_at) >= self.idle_ms_min => {
+                old.delivery_count
+            }
+            None if self.is_forced => 1,
+            _ => return Ok(()),
+        };
+        let delivery_count = self
+            .delivery_count
+            .unwrap_or(old_count.saturating_add((!self.returns_only_ids).into()));
+        group.put_pending(
+            request,
+            &Pending {
+                id,
+                delivered_at: self.delivered_at,
+                delivery_count,
+                consumer: self.consumer.to_vec(),
+            },
+        )?;
+        self.claimed.push(if self.returns_only_ids {
+            id_reply(id)
+        } else {
+            entry_reply(request, id, &fields)?
+        });
+        Ok(())
+    }
+
+    fn save(&self, request: &mut Request<'_>, mut group: Group<'_>) -> RedisResult<()> {
+        let event = if self.claimed.is_empty() {
+            Event::Silent
+        } else {
+            group.touch_consumer(request, self.consumer)?
+        };
+        group.save(request, event)
+    }
+}
+
+pub(super) fn claim(
+    request: &mut Request<'_>,
+    [key, name, consumer, idle_ms_min]: [&[u8]; 4],
+    args: &[&[u8]],
+) -> RedisResult {
+    let mut group = open_existing(request, key, name, "")?;
+    let (mut claim, now) = (
+        Claim::new(request, consumer, idle_ms_min)?,
+        request.received_at_ms,
+    );
+    let ids: Vec<_> = args.iter().map_while(|arg| parse_id(arg, 0).ok()).collect();
+    let mut options = &args[ids.len()..];
+    while let Some(option) = options.split_off_first() {
+        match (&*lowercase_name(option), options) {
+            ("force", _) => claim.is_forced = true,
+            ("justid", _) => claim.returns_only_ids = true,
+            ("idle", [ms, rest @ ..]) => {
+                (claim.delivered_at, options) = (now.saturating_sub(integer(ms)?), rest)
+            }
+            ("time", [ms, rest @ ..]) => (claim.delivered_at, options) = (integer(ms)?, rest),
+            ("retrycount", [count, rest @ ..]) => {
+                (claim.delivery_count, options) =
+                    (Some(integer(count)?).filter(|count| *count >= 0), rest)
+            }
+            ("lastid", [id, rest @ ..]) => {
+                (group.last_delivered, options) = (group.last_delivered.max(parse_id(id, 0)?), rest)
+            }
+            (option, _) => return command_error(format!("Unrecognized XCLAIM option '{option}'")),
+        }
+    }
+    if !(0..=now).contains(&claim.delivered_at) {
+        claim.delivered_at = now;
+    }
+    for id in ids {
+        claim.attempt(request, &mut group, id)?;
+    }
+    claim.save(request, group)?;
+    Ok(Reply::Array(claim.claimed))
+}
+
+pub(super) fn auto_claim(
+    request: &mut Request<'_>,
+    [key, name, consumer, idle_ms_min]: [&[u8]; 4],
+    start: &[u8],
+    mut options: &[&[u8]],
+) -> RedisResult {
+    const INVALID_COUNT: &str = "COUNT must be > 0";
+    let (mut claim, ids, mut count) = (
+        Claim::new(request, consumer, idle_ms_min)?,
+        parse_id_range(start, b"+")?,
+        100,
+    );
+    while let Some(option) = options.split_off_first() {
+        match (&*lowercase_name(option), options) {
+            ("justid", _) => claim.returns_only_ids = true,
+            ("count", [value, rest @ ..]) => {
+                (count, options) = (at_least(1, value, INVALID_COUNT)?, rest)
+            }
+            _ => return command_error(SYNTAX_ERROR),
+        }
+    }
+    let Some(attempts) = count.checked_mul(ATTEMPTS_PER_CLAIM) else {
+        return command_error(INVALID_COUNT);
+    };
+    let mut group = open_existing(request, key, name, "")?;
+    let ranks = group.pending_ranks(request, None, ids)?.take(attempts + 1);
+    let ids = ranks
+        .map(|rank| Ok(group.pending_at(request, rank)?.id))
+        .collect::<RedisResult<Vec<_>>>()?;
+    let mut cursor = 0;
+    for (index, id) in ids.into_iter().enumerate() {
+        if index == attempts || claim.claimed.len() + claim.deleted.len() == count {
+            cursor = id;
+            break;
+        }
+        claim.attempt(request, &mut group, id)?;
+    }
+    claim.save(request, group)?;
+    Ok(Reply::Array(vec![
+        id_reply(cursor),
+        Reply::Array(claim.claimed),
+        Reply::Array(claim.deleted),
+    ]))
+}

@@ -1,0 +1,204 @@
+//! XREAD and XREADGROUP. With BLOCK, the Redis listener repeats them until they return entries.
+
+use super::consumers::open_existing;
+use super::group::{Group, Pending};
+use super::stream::{ENTRIES, Id, Stream, entries_reply, entry_reply, id_in, id_reply, parse_id};
+use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use crate::collection::{Direction, Item};
+use crate::{RedisResult, Reply, Request, command_error, parse_number};
+
+/// Limits on the new entries of one command. A client that is far behind gets them in several
+/// replies, as with COUNT, instead of exceeding the limits of a request forever.
+const NEW_BYTES_MAX: usize = 1024 * 1024;
+const NEW_ENTRY_OVERHEAD_BYTES: usize = 128;
+
+struct Read<'a> {
+    count: usize,
+    /// The names of the group and the consumer.
+    group: Option<[&'a [u8]; 2]>,
+    needs_acknowledgement: bool,
+    new_bytes: usize,
+}
+
+pub(super) fn read(request: &mut Request<'_>, name: &str, mut args: &[&[u8]]) -> RedisResult {
+    let mut read = Read::parse(name, &mut args)?;
+    let (keys, ids) = args.split_at(args.len() / 2);
+    // All streams are validated before the first one changes.
+    let ids = keys
+        .iter()
+        .zip(ids)
+        .map(|(key, id)| read.resolve_id(request, key, id))
+        .collect::<RedisResult<Vec<_>>>()?;
+    let mut replies = Vec::new();
+    for (key, id) in keys.iter().zip(ids) {
+        let entries = read.read_stream(request, key, id)?;
+        replies.extend(entries.map(|entries| vec![Reply::Bulk(key.to_vec()), entries]));
+    }
+    Ok(match request.resp3 {
+        _ if replies.is_empty() => Reply::NullArray,
+        true => Reply::Map(replies.into_iter().flatten().collect()),
+        false => Reply::Array(replies.into_iter().map(Reply::Array).collect()),
+    })
+}
+
+impl<'a> Read<'a> {
+    /// Leaves the keys and IDs in `args`.
+    fn parse(name: &str, args: &mut &[&'a [u8]]) -> RedisResult<Read<'a>> {
+        let mut read = Read {
+            count: usize::MAX,
+            group: None,
+            needs_acknowledgement: true,
+            new_bytes: 0,
+        };
+        let has_group = name == "xreadgroup";
+        while let Some(option) = args.split_off_first() {
+            match (&*lowercase_name(option), *args) {
+                ("count", [count, rest @ ..]) if integer(count)? <= 0 => {
+                    (read.count, *args) = (usize::MAX, rest)
+                }
+                ("count", [count, rest @ ..]) => {
+                    (read.count, *args) = (integer(count)? as usize, rest)
+                }
+                ("block", [ms, rest @ ..]) => match parse_number(ms) {
+                    None => return command_error("timeout is not an integer or out of range"),
+                    Some(..0) => return command_error("timeout is negative"),
+                    Some(_) => *args = rest,
+                },
+                ("group", [group, consumer, rest @ ..]) if has_group => {
+                    (read.group, *args) = (Some([*group, *consumer]), rest)
+                }
+                ("noack", _) if has_group => read.needs_acknowledgement = false,
+                ("streams", _) if args.len() % 2 == 1 => {
+                    return command_error(format!(
+                        "Unbalanced '{name}' list of streams: each key needs an ID"
+                    ));
+                }
+                ("streams", _) if has_group && read.group.is_none() => {
+                    return command_error("Missing GROUP option for XREADGROUP");
+                }
+                ("streams", [_, ..]) => return Ok(read),
+                _ => break,
+            }
+        }
+        command_error(SYNTAX_ERROR)
+    }
+
+    /// Returns `None` for `$` and `>`, which ask for new entries.
+    fn resolve_id(
+        &self,
+        request: &mut Request<'_>,
+        key: &[u8],
+        id: &[u8],
+    ) -> RedisResult<Option<Id>> {
+        if let Some([name, _]) = self.group {
+            open_existing(request, key, name, " in XREADGROUP with GROUP option")?;
+        }
+        match (id, self.group) {
+            (b"$", None) | (b">", Some(_)) => Ok(None),
+            (b"$" | b">", _) => {
+                command_error("the ID $ belongs to XREAD, and the ID > to XREADGROUP")
+            }
+            _ => parse_id(id, 0).map(Some),
+        }
+    }
+
+    fn read_stream(
+        &mut self,
+        request: &mut Request<'_>,
+        key: &[u8],
+        id: Option<Id>,
+    ) -> RedisResult<Option<Reply>> {
+        let Some([name, consumer]) = self.group else {
+            let stream = Stream::open(request, key)?;
+            let entries = self.entries_after(request, &stream, id.unwrap_or(stream.last_id))?;
+            return reply_unless_empty(request, &entries);
+        };
+        let mut group = Group::open(request, key, name)?;
+        let reply = match id {
+            Some(id) => Some(self.deliver_again(request, &mut group, consumer, id)?),
+            None => self.deliver_new(request, &mut group, consumer)?,
+        };
+        let event = group.touch_consumer(request, consumer)?;
+        group.save(request, event).map(|()| reply)
+    }
+
+    fn entries_after(
+        &mut self,
+        request: &mut Request<'_>,
+        stream: &Stream<'_>,
+        id: Id,
+    ) -> RedisResult<Vec<Item>> {
+        let mut entries = Vec::new();
+        if id < stream.last_id && self.new_bytes < NEW_BYTES_MAX {
+            let ranks = stream.ranks(request, ENTRIES, &[], id + 1..=Id::MAX)?;
+            stream.collection.visit(
+                request,
+                ENTRIES,
+                ranks,
+                Direction::Forward,
+                |key, value| {
+                    entries.push(Item {
+                        key: key.into(),
+                        value: value.into(),
+                    });
+                    self.new_bytes += NEW_ENTRY_OVERHEAD_BYTES + 2 * value.len();
+                    entries.len() < self.count && self.new_bytes < NEW_BYTES_MAX
+                },
+            )?;
+        }
+        Ok(entries)
+    }
+
+    fn deliver_new(
+        &mut self,
+        request: &mut Request<'_>,
+        group: &mut Group<'_>,
+        consumer: &[u8],
+    ) -> RedisResult<Option<Reply>> {
+        let entries = self.entries_after(request, &group.stream, group.last_delivered)?;
+        let first_id = group.stream.edge_id(request, Direction::Forward)?;
+        for id in entries.iter().map(|entry| id_in(&entry.key)) {
+            group.advance(id, first_id);
+            if self.needs_acknowledgement {
+                let pending = Pending {
+                    id,
+                    delivered_at: request.received_at_ms,
+                    delivery_count: 1,
+                    consumer: consumer.into(),
+                };
+                group.put_pending(request, &pending)?;
+            }
+        }
+        reply_unless_empty(request, &entries)
+    }
+
+    /// Returns the consumer's pending entries after `id`.
+    fn deliver_again(
+        &self,
+        request: &mut Request<'_>,
+        group: &mut Group<'_>,
+        consumer: &[u8],
+        id: Id,
+    ) -> RedisResult {
+        let ranks = group.pending_ranks(request, Some(consumer), id.saturating_add(1)..=Id::MAX)?;
+        // The entries keep their owner, so the ranks stay valid.
+        Reply::try_array(ranks.take(self.count).map(|rank| {
+            let mut pending = group.pending_at(request, rank)?;
+            let Some(fields) = group.stream.fields(request, pending.id)? else {
+                return Ok(Reply::Array(vec![id_reply(pending.id), Reply::NullArray]));
+            };
+            (pending.delivered_at, pending.delivery_count) = (
+                request.received_at_ms,
+                pending.delivery_count.saturating_add(1),
+            );
+            group.put_pending(request, &pending)?;
+            entry_reply(request, pending.id, &fields)
+        }))
+    }
+}
+
+fn reply_unless_empty(request: &mut Request<'_>, entries: &[Item]) -> RedisResult<Option<Reply>> {
+    (!entries.is_empty())
+        .then(|| entries_reply(request, entries))
+        .transpose()
+}

@@ -1,0 +1,202 @@
+//! The storage of a stream. The primary tree maps each entry's ID to its fields, and the metadata has
+//! the counters that outlive the entries. `group.rs` describes the secondary tree.
+
+use std::ops::{Range, RangeInclusive};
+
+use crate::collection::{Collection, Direction, Item, Tree};
+use crate::{Event, RedisResult, Reply, Request, ValueType, command_error};
+
+pub(super) const ENTRIES: Tree = Tree::Primary;
+/// The cost of returning a field or its value, in addition to its length.
+const FIELD_COST: usize = 32;
+
+/// Milliseconds in the upper half, and a sequence number in the lower half.
+pub(super) type Id = u128;
+
+pub(super) fn id_of(ms: u64, sequence: u64) -> Id {
+    Id::from(ms) << 64 | Id::from(sequence)
+}
+
+/// Parses `ms-sequence`, or `ms` alone.
+pub(super) fn parse_id(arg: &[u8], default_sequence: u64) -> RedisResult<Id> {
+    let parse = |text: &str| match text.split_once('-') {
+        Some((ms, sequence)) => Some(id_of(ms.parse().ok()?, sequence.parse().ok()?)),
+        None => Some(id_of(text.parse().ok()?, default_sequence)),
+    };
+    let id = str::from_utf8(arg).ok().and_then(parse);
+    id.map_or_else(
+        || command_error("Invalid stream ID specified as stream command argument"),
+        Ok,
+    )
+}
+
+pub(super) fn parse_ids(args: &[&[u8]]) -> RedisResult<Vec<Id>> {
+    args.iter().map(|arg| parse_id(arg, 0)).collect()
+}
+
+pub(super) fn parse_id_range(start: &[u8], end: &[u8]) -> RedisResult<RangeInclusive<Id>> {
+    let parse = |arg: &[u8], name, default_sequence, step| match arg {
+        b"-" => Ok(0),
+        b"+" => Ok(Id::MAX),
+        [b'(', id @ ..] => parse_id(id, default_sequence)?
+            .checked_add_signed(step)
+            .map_or_else(
+                || command_error(format!("invalid {name} ID for the interval")),
+                Ok,
+            ),
+        _ => parse_id(arg, default_sequence),
+    };
+    Ok(parse(start, "start", 0, 1)?..=parse(end, "end", u64::MAX, -1)?)
+}
+
+pub(super) fn id_reply(id: Id) -> Reply {
+    Reply::Bulk(format!("{}-{}", id >> 64, id as u64).into())
+}
+
+/// Returns the ID with which an item's key ends.
+pub(super) fn id_in(key: &[u8]) -> Id {
+    key.last_chunk()
+        .map_or(0, |bytes| Id::from_be_bytes(*bytes))
+}
+
+/// Returns `N` bytes of a stored value, or zeros if it is too short.
+pub(super) fn bytes_at<const N: usize>(value: &[u8], offset: usize) -> [u8; N] {
+    value
+        .get(offset..)
+        .and_then(<[u8]>::first_chunk)
+        .map_or([0; N], |bytes| *bytes)
+}
+
+/// Appends `part` with its length, which is one byte, or 255 followed by a u32.
+pub(super) fn push_part(out: &mut Vec<u8>, part: &[u8]) {
+    out.push(part.len().min(255) as u8);
+    if part.len() >= 255 {
+        out.extend_from_slice(&(part.len() as u32).to_be_bytes());
+    }
+    out.extend_from_slice(part);
+}
+
+pub(super) fn entry_reply(request: &mut Request<'_>, id: Id, mut encoded: &[u8]) -> RedisResult {
+    let fields = std::iter::from_fn(|| {
+        let length = match *encoded.split_off_first()? {
+            255 => u32::from_be_bytes(bytes_at(encoded.split_off(..4)?, 0)) as usize,
+            length => length.into(),
+        };
+        Some(Reply::Bulk(encoded.split_off(..length)?.to_vec()))
+    });
+    let fields: Vec<_> = fields.collect();
+    request.keys.charge(FIELD_COST * (fields.len() + 2))?;
+    Ok(Reply::Array(vec![id_reply(id), Reply::Array(fields)]))
+}
+
+pub(super) fn entries_reply(request: &mut Request<'_>, entries: &[Item]) -> RedisResult {
+    Reply::try_array(
+        entries
+            .iter()
+            .map(|item| entry_reply(request, id_in(&item.key), &item.value)),
+    )
+}
+
+pub(super) struct Stream<'k> {
+    pub collection: Collection<'k>,
+    pub last_id: Id,
+    /// The highest ID that XDEL has deleted.
+    pub max_deleted_id: Id,
+    pub entries_added: i64,
+}
+
+impl<'k> Stream<'k> {
+    pub fn open(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Self> {
+        let collection = Collection::open(request, key, ValueType::Stream)?;
+        Ok(Stream {
+            last_id: Id::from_be_bytes(bytes_at(&collection.metadata, 0)),
+            max_deleted_id: Id::from_be_bytes(bytes_at(&collection.metadata, 16)),
+            entries_added: i64::from_be_bytes(bytes_at(&collection.metadata, 32)),
+            collection,
+        })
+    }
+
+    pub fn open_existing(request: &mut Request<'_>, key: &'k [u8]) -> RedisResult<Self> {
+        let stream = Stream::open(request, key)?;
+        if stream.exists() {
+            Ok(stream)
+        } else {
+            command_error("no such key")
+        }
+    }
+
+    /// Creates the stream if it does not exist.
+    pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
+        let ids = [self.last_id, self.max_deleted_id].map(Id::to_be_bytes);
+        self.collection.metadata = [ids.as_flattened(), &self.entries_added.to_be_bytes()].concat();
+        self.collection.save(request, event)
+    }
+
+    pub fn exists(&self) -> bool {
+        self.collection.exists()
+    }
+
+    pub fn len(&self) -> usize {
+        self.collection.len(ENTRIES)
+    }
+
+    pub fn fields(&self, request: &mut Request<'_>, id: Id) -> RedisResult<Option<Vec<u8>>> {
+        self.collection.get(request, ENTRIES, &id.to_be_bytes())
+    }
+
+    /// Returns the ranks of the items whose key is `prefix` followed by one of `ids`.
+    pub fn ranks(
+        &self,
+        request: &mut Request<'_>,
+        tree: Tree,
+        prefix: &[u8],
+        ids: RangeInclusive<Id>,
+    ) -> RedisResult<Range<usize>> {
+        let start = self.collection.lower_bound(
+            request,
+            tree,
+            &[prefix, &ids.start().to_be_bytes()].concat(),
+        )?;
+        let end = self.collection.lower_bound(
+            request,
+            tree,
+            &[prefix, &ids.end().to_be_bytes(), &[0]].concat(),
+        )?;
+        Ok(start..end.max(start))
+    }
+
+    pub fn entries(
+        &self,
+        request: &mut Request<'_>,
+        ids: RangeInclusive<Id>,
+        direction: Direction,
+        count: usize,
+    ) -> RedisResult<Vec<Item>> {
+        let ranks = direction.first(self.ranks(request, ENTRIES, &[], ids)?, count);
+        self.collection.items(request, ENTRIES, ranks, direction)
+    }
+
+    /// Returns the first entry in `direction`.
+    pub fn edge(
+        &self,
+        request: &mut Request<'_>,
+        direction: Direction,
+    ) -> RedisResult<Option<Item>> {
+        Ok(self
+            .collection
+            .items(
+                request,
+                ENTRIES,
+                direction.first(0..self.len(), 1),
+                direction,
+            )?
+            .pop())
+    }
+
+    /// Returns 0 if the stream is empty.
+    pub fn edge_id(&self, request: &mut Request<'_>, direction: Direction) -> RedisResult<Id> {
+        Ok(self
+            .edge(request, direction)?
+            .map_or(0, |item| id_in(&item.key)))
+    }
+}
