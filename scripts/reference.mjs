@@ -14,6 +14,7 @@ import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
 import { buildProgram } from '../build/ts/cli/program.js';
 import { renderMetrics } from '../build/ts/server/metrics.js';
+import { REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
 import { commandTable } from '../build/ts/server/redis/server.js';
 
 const ROOT = new URL('..', import.meta.url);
@@ -162,7 +163,7 @@ function redisCommands() {
   // The commands use the server's services only when they run, so empty objects can stand in for those.
   const commands = commandTable(...Array.from({ length: commandTable.length }, () => ({})));
   const lists = read('native/redis/src/commands.rs').matchAll(/const (?:READ|WRITE)_COMMANDS: &str =\s*"([^"]+)"/g);
-  const inScripts = [...lists].flatMap(([, list]) => list.match(/\w+/g));
+  const inScripts = [...Object.keys(REDIS_COMMANDS), ...[...lists].flatMap(([, list]) => list.match(/\w+/g))];
   const names = Object.keys(commands).sort();
   const rows = names.map((name) => {
     const { arity, inMulti } = commands[name];

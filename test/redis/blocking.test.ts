@@ -24,7 +24,7 @@ async function block({ redis, newClient }: Pick<RedisFixture, 'redis' | 'newClie
     (value) => value && [value].flat(9).join(' '),
     (error: Error) => error.message.split(' ')[0],
   );
-  await untilBlocked(redis, count + 1);
+  await Promise.race([untilBlocked(redis, count + 1), reply.then((early) => assert.fail(`${line}: ${early}`))]);
   return { id, reply };
 }
 

@@ -32,8 +32,8 @@ const EXPECTED_REPLIES = [
     `+OK${' +QUEUED'.repeat(4)} *4 +OK -ERR value is not an integer or out of range +PONG *1 $1 a`,
   ],
   [
-    'multi; set a 1; hget a; exec; get a',
-    "+OK +QUEUED -ERR unknown command 'hget', with args beginning with: 'a'  -EXECABORT Transaction discarded because of previous errors. $-1",
+    'multi; set a 1; nope a; exec; get a',
+    "+OK +QUEUED -ERR unknown command 'nope', with args beginning with: 'a'  -EXECABORT Transaction discarded because of previous errors. $-1",
   ],
   ['select 0; select 16; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
 ] as const;

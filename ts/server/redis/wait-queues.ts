@@ -7,6 +7,8 @@
 //          leader changes and splits. Every start, also after a gap, signals as a change does, which covers all earlier
 //          changes. A signalled waiter either finds the key empty, or passes the signal on when it leaves.
 // Assumes: a key that has nothing for one waiter has nothing for the others in the same queue.
+// Limit:   a cross-shard transaction with over 8 MiB of writes records only the last change of each key. If that one is
+//          silent, such as an XACK after an XADD, the stream's readers wait for its next change.
 // Tested:  test/redis/blocking.test.ts, test/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
