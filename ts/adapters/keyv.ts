@@ -124,7 +124,7 @@ export class KeyvEraft extends EventEmitter {
    */
   async *iterator<Value = string>(namespace?: string): AsyncGenerator<[string, Awaited<Value>], void> {
     const prefix = this.#namespacePrefix(namespace);
-    for await (const { key, value } of (await this.#lazyStore.open()).scan({ prefix }))
+    for await (const { key, value } of (await this.#lazyStore.open()).scan({ prefix, skipCollections: true }))
       yield [key.slice(prefix.length), value as Awaited<Value>];
   }
 

@@ -79,7 +79,7 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     this.#prefix = prefix;
     this.#options = options;
     const { reverse, ...bounds } = toScanOptions(prefix, options);
-    this.#range = { ...bounds, reverse: reverse === true, keysOnly: !options.values };
+    this.#range = { ...bounds, reverse: reverse === true, keysOnly: !options.values, skipCollections: true };
     this.#remaining = this.#range;
     const { signal } = this.#snapshotAbort;
     const started = new Promise<void>((resolve) => {

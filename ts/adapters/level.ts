@@ -8,6 +8,7 @@ import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
+import { assertNoCollection } from '../client/entry.js';
 import type { KeyValue } from '../client/key-value.js';
 import { contains, overlaps, prefixOrAllKeys, type Range } from '../client/range.js';
 import { readEach } from './bulk.js';
@@ -118,7 +119,10 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   async #readValues(storedKeys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     const kv = this.#kv;
     try {
-      return (await kv.getMany(storedKeys)).map((entry) => entry?.value);
+      return (await kv.getMany(storedKeys)).map((entry) => {
+        if (entry !== undefined) assertNoCollection(entry.key, entry.collection);
+        return entry?.value;
+      });
     } catch (error) {
       if (!EraftError.is(error) || !TOO_LARGE_CODES.includes(error.code)) throw error;
       return readEach(storedKeys, (key) => kv.get(key));

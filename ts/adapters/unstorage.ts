@@ -70,8 +70,8 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
     },
     async getKeys(base = '') {
       const keys: string[] = [];
-      for await (const { key } of (await lazyStore.open()).scan({ prefix: prefix + base, keysOnly: true }))
-        keys.push(key.slice(prefix.length));
+      const range = { prefix: prefix + base, keysOnly: true, skipCollections: true };
+      for await (const { key } of (await lazyStore.open()).scan(range)) keys.push(key.slice(prefix.length));
       return keys;
     },
     clear: async (base = '') => {
@@ -111,7 +111,7 @@ function startWatch(
         hasStarted = true;
         resolve();
         for (const change of changes) {
-          if (!('key' in change)) continue;
+          if (!('key' in change) || 'collection' in change) continue;
           // In a microtask, an exception from the listener becomes an uncaught exception and does not end the watch.
           queueMicrotask(() =>
             callback(change.type === 'put' ? 'update' : 'remove', change.key.slice(watchOptions.prefix.length)),

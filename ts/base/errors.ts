@@ -101,6 +101,8 @@ export const ERRORS = {
   ERAFT_BAD_REQUEST: { wire: 25, retryable: false, outcome: 'not-applied' },
   /** `increment` found a stored value that is not an integer. */
   ERAFT_NOT_A_NUMBER: { wire: 26, retryable: false, outcome: 'not-applied' },
+  /** The call needs a value, but the key holds a Redis collection. Or a Redis command found a key of another type. */
+  ERAFT_WRONG_TYPE: { wire: 93, retryable: false, outcome: 'not-applied' },
   /**
    * A handle's codec or schema rejected a stored key or value. The error's `key` is the stored key, and `cause` is the
    * codec's exception.

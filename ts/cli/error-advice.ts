@@ -30,6 +30,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_BATCH_TOO_LARGE: 'split the batch into smaller batches',
   ERAFT_FRAME_TOO_LARGE: 'send less data in one request',
   ERAFT_BAD_REQUEST: 'correct the request as the error message describes',
+  ERAFT_WRONG_TYPE: 'use the Redis commands for the type of this key, or use another key',
   ERAFT_NOT_A_NUMBER: 'store a number under the key first, or use another key',
   ERAFT_OUT_OF_RANGE: 'use smaller numbers or values',
   ERAFT_REDIS: 'Check the command and its arguments against docs/reference/redis-commands.md.',

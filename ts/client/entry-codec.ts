@@ -122,9 +122,9 @@ export class EntryCodec<K, V> {
   decodeEntry(stored: Entry<RetainedBytes, OwnedBytes>, isValueOmitted = false): Entry<K, V> {
     const key = this.decodeKey(stored.key);
     // An omitted value arrives as zero bytes, which only text and bytes can decode.
-    const canDecode = !isValueOmitted || this.#hasUnstructuredValues;
+    const canDecode = (!isValueOmitted && stored.collection === undefined) || this.#hasUnstructuredValues;
     const value = canDecode ? this.decodeValue(stored.value, stored.key) : (undefined as V);
-    return createEntry(key, value, stored.revision, stored.ttlMs);
+    return createEntry(key, value, stored.revision, stored.ttlMs, stored.collection);
   }
 
   /** Formats a key as the application wrote it. */

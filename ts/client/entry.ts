@@ -1,6 +1,24 @@
-import type { Entry } from './key-value.js';
+// Creates entries, and rejects collections where a call needs a value.
+import { type Bytes, copyBytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import { formatKey } from '../base/format-key.js';
+import type { CollectionType, Entry } from './key-value.js';
 
-/** Creates an entry. That of a permanent key has no `ttlMs` property. */
-export function createEntry<K, V>(key: K, value: V, revision: number, ttlMs: number | undefined): Entry<K, V> {
-  return ttlMs === undefined ? { key, value, revision } : { key, value, revision, ttlMs };
+/** Creates an entry. It has the properties `ttlMs` and `collection` only if they are defined. */
+export function createEntry<K, V>(
+  key: K,
+  value: V,
+  revision: number,
+  ttlMs: number | undefined,
+  collection?: CollectionType,
+): Entry<K, V> {
+  const entry = ttlMs === undefined ? { key, value, revision } : { key, value, revision, ttlMs };
+  return collection === undefined ? entry : { ...entry, collection };
+}
+
+/** @throws ERAFT_WRONG_TYPE */
+export function assertNoCollection(storedKey: Bytes, collection: CollectionType | undefined): void {
+  if (collection === undefined) return;
+  const message = `the key ${formatKey(storedKey)} holds a Redis ${collection}, which only Redis commands can read or change`;
+  throw new EraftError('ERAFT_WRONG_TYPE', message, { key: copyBytes(storedKey) });
 }

@@ -3,9 +3,11 @@
 // Keys are divided into *shards*: contiguous key ranges, each replicated by its own Raft group. A *revision* is a
 // number that grows with each write to a shard.
 import type { Bytes, OwnedBytes } from '../base/bytes.js';
+import type { CollectionType } from '../proto/collection-type.js';
 import type { ClusterStatus } from '../proto/status.js';
 
 export type { Bytes } from '../base/bytes.js';
+export type { CollectionType } from '../proto/collection-type.js';
 export type { ClusterStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/status.js';
 
 /**
@@ -85,6 +87,11 @@ export interface Entry<K, V> {
    * The time to live in milliseconds that remained when the entry was read; at least 1. Absent if the key is permanent.
    */
   readonly ttlMs?: number;
+  /**
+   * Present if the key holds a Redis collection, whose elements only Redis commands can read. `value` is then empty for
+   * text and bytes, and undefined for other codecs.
+   */
+  readonly collection?: CollectionType;
 }
 
 /** A key and value for {@link KeyValue.putAll}. */
@@ -168,6 +175,8 @@ export interface ScanOptions<K = Bytes> extends KeyRange<K>, ReadOptions {
   keysOnly?: boolean;
   /** Omits the keys of held locks (see {@link KeyValue.lock}). Set it when you copy data, so that no lock is copied. */
   skipLocks?: boolean;
+  /** Omits the keys that hold Redis collections (see {@link Entry.collection}). */
+  skipCollections?: boolean;
   /**
    * Reads all pages from one point-in-time snapshot. By default, each page shows the data at the time when it is
    * fetched. The scan fails with `ERAFT_SNAPSHOT_LOST` if the snapshot expires or its node becomes unreachable.
@@ -276,6 +285,7 @@ export interface WatchOptions<K = Bytes> extends CallOptions, KeyRange<K> {
  *
  * - `put`: the key was written. `value` is the whole new value, also after an append or increment. `ttlMs` is the
  *   time that remained of this write's TTL when the node sent the event, at least 1; absent for a permanent key.
+ *   For a change to a Redis collection, `collection` is its type, and there is no value (see {@link Entry.collection}).
  * - `delete`: the key was deleted or has expired.
  * - `ready`: all existing keys have been sent. Only with `initial`.
  * - `reset`: changes were missed. Discard your copy of the keys; they are all sent again. Only with `initial`.
@@ -283,7 +293,14 @@ export interface WatchOptions<K = Bytes> extends CallOptions, KeyRange<K> {
  * `touch` changes neither the value nor the revision, and causes no event.
  */
 export type Change<K, V> =
-  | { readonly type: 'put'; readonly key: K; readonly value: V; readonly revision: number; readonly ttlMs?: number }
+  | {
+      readonly type: 'put';
+      readonly key: K;
+      readonly value: V;
+      readonly revision: number;
+      readonly ttlMs?: number;
+      readonly collection?: CollectionType;
+    }
   | { readonly type: 'delete'; readonly key: K; readonly revision: number }
   | { readonly type: 'reset' }
   | { readonly type: 'ready' };
@@ -471,6 +488,8 @@ export interface Transaction<K = Encoding['bytes'], V = Encoding['bytes']> {
  *
  * - `ERAFT_KEY_EMPTY`, `ERAFT_KEY_TOO_LARGE`, `ERAFT_VALUE_TOO_LARGE`: a size limit was violated.
  * - `ERAFT_DECODE_FAILED`: the handle's codec rejected stored data. The error names the key.
+ * - `ERAFT_WRONG_TYPE`: `get`, `getEntry`, `append`, `increment`, `lock` or a `value` condition found a Redis collection.
+ *   Other calls accept such a key, and mark its entry with {@link Entry.collection}.
  * - `ERAFT_UNAVAILABLE`, `ERAFT_OVERLOADED`, `ERAFT_READ_TIMEOUT`: nothing was changed, and it is safe to retry.
  * - `ERAFT_TIMEOUT`, `ERAFT_OUTCOME_UNKNOWN`: the write may have been applied. Read the key before you retry.
  * - `ERAFT_ABORTED`, `ERAFT_CLOSED`: the call was cancelled. The error's `outcome` says whether a write may have been

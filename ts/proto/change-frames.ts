@@ -3,6 +3,7 @@
 
 import { Builder } from 'flatbuffers';
 import { LIMITS } from '../base/limits.js';
+import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { encodeFrame, FRAME } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
@@ -18,6 +19,7 @@ export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5,
 const CHANGE_HEADER_BYTES = 24;
 /** The other bits of a change's kind hold the type of its value, and `HAS_TTL`. */
 const KIND_MASK = 0xf;
+const TYPE_SHIFT = 4;
 /** A flag in a change's kind: a TTL follows the value. */
 const HAS_TTL = 0x80;
 const TTL_BYTES = 8;
@@ -148,6 +150,10 @@ export class ChangeReader {
 
   get kind(): number {
     return (this.#body[this.#headerStart] ?? 0) & KIND_MASK;
+  }
+
+  get collection(): CollectionType | undefined {
+    return collectionTypeOf((this.#body[this.#headerStart] ?? 0) >>> TYPE_SHIFT);
   }
 
   /** The remaining time to live, for a put of a key that has one. */

@@ -3,6 +3,7 @@
 // in a separate data vector. If a key has a TTL, it follows the value as a u64.
 
 import type { OwnedBytes } from '../base/bytes.js';
+import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { u32At } from './integers.js';
 import { SliceCopier } from './slice-copier.js';
 import { malformed, readU64, type Span, type TableReader } from './table-reader.js';
@@ -11,7 +12,8 @@ const ENTRY_BYTES = 16;
 const PRESENT = 0x8000_0000;
 const VALUE_OMITTED = 0x4000_0000;
 const HAS_TTL = 0x2000_0000;
-const KEY_LENGTH_MASK = 0x1fff_ffff;
+const TYPE_SHIFT = 26;
+const KEY_LENGTH_MASK = 0x03ff_ffff;
 const TTL_BYTES = 8;
 
 /** Returns the size of an entry in the data vector. */
@@ -132,6 +134,10 @@ export class EntryReader {
   /** True if the value was omitted because the response would have been too large. */
   get isValueOmitted(): boolean {
     return (this.#keyLengthAndFlags & VALUE_OMITTED) !== 0;
+  }
+
+  get collection(): CollectionType | undefined {
+    return collectionTypeOf(this.#keyLengthAndFlags >>> TYPE_SHIFT);
   }
 
   get keyBytes(): number {

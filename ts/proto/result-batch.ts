@@ -1,6 +1,7 @@
 // Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
 
 import { type OwnedBytes, toLatin1 } from '../base/bytes.js';
+import { type CollectionType, collectionTypeOf } from './collection-type.js';
 import { FRAME, frameBody } from './frame.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table-reader.js';
@@ -19,7 +20,14 @@ export const BATCH_STATUS = {
 } as const;
 
 /** The status of one command in an applied batch. */
-export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, retryLater: 4 } as const;
+export const COMMAND_STATUS = {
+  ok: 0,
+  conditionFailed: 1,
+  notANumber: 2,
+  overLimit: 3,
+  retryLater: 4,
+  wrongType: 5,
+} as const;
 
 const RESULT_BYTES = 24;
 /** V8 copies a slice up to this length. A longer one would keep its whole string alive. */
@@ -27,6 +35,7 @@ const COPIED_SLICE_MAX = 12;
 const PRESENT = 1;
 const IS_CONDITION = 2;
 const VALUE_OMITTED = 4;
+const TYPE_SHIFT = 3;
 
 /**
  * A cursor over the results of a ResultBatch. Call `next()` before reading the fields of a result.
@@ -89,7 +98,7 @@ export class ResultReader {
       const offset = this.#results.start + i * RESULT_BYTES;
       const flags = body[offset + 1] ?? 0;
       const valueBytes = u32At(body, offset + 4);
-      if ((body[offset] ?? 0) > COMMAND_STATUS.retryLater) throw malformed('unknown command status');
+      if ((body[offset] ?? 0) > COMMAND_STATUS.wrongType) throw malformed('unknown command status');
       if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('an absent entry has a value');
       if ((flags & IS_CONDITION) !== 0) {
         if (pendingConditions-- === 0) throw malformed('a failed condition does not follow a transaction result');
@@ -130,6 +139,10 @@ export class ResultReader {
   /** True if the entry's value was omitted because the response would have been too large. */
   get isValueOmitted(): boolean {
     return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & VALUE_OMITTED) !== 0;
+  }
+
+  get collection(): CollectionType | undefined {
+    return collectionTypeOf((this.#table.bytes[this.#resultOffset + 1] ?? 0) >>> TYPE_SHIFT);
   }
 
   /** The length of the entry's value. */

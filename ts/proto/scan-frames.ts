@@ -24,6 +24,9 @@ export interface ScanRequest {
   readonly keysOnly: boolean;
   /** Omits the keys of held locks. */
   readonly skipLocks?: boolean;
+  readonly skipCollections?: boolean;
+  /** An encoded Redis command whose reply becomes the value of the first entry, if that is a collection. */
+  readonly query?: Uint8Array | undefined;
   /** The maximum number of entries in this page. At least 1. */
   readonly limit: number;
   readonly pageBytes: number;
@@ -38,7 +41,9 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   const builder = new Builder(256);
   const first = Wire.createFirstVector(builder, request.first);
   const end = Wire.createEndVector(builder, request.end);
+  const query = request.query && Wire.createQueryVector(builder, request.query);
   Wire.startScanRequest(builder);
+  if (query !== undefined) Wire.addQuery(builder, query);
   Wire.addConsistency(builder, request.linearizable ? CONSISTENCY.linearizable : CONSISTENCY.stale);
   Wire.addMinRevision(builder, BigInt(request.minRevision));
   Wire.addFirst(builder, first);
@@ -46,6 +51,7 @@ export function encodeScanRequest(request: ScanRequest): Uint8Array {
   Wire.addReverse(builder, request.reverse);
   Wire.addKeysOnly(builder, request.keysOnly);
   Wire.addSkipLocks(builder, request.skipLocks === true);
+  Wire.addSkipCollections(builder, request.skipCollections === true);
   Wire.addLimit(builder, request.limit);
   Wire.addPageBytes(builder, request.pageBytes);
   Wire.addSnapshot(builder, BigInt(request.snapshot));
@@ -75,6 +81,7 @@ export function decodeScanRequest(body: Uint8Array): ScanRequest {
     pageBytes: table.u32(7),
     snapshot: table.u64(8),
     ...(table.bool(10) && { skipLocks: true }),
+    ...(table.bool(11) && { skipCollections: true }),
   };
 }
 

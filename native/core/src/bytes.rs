@@ -1,4 +1,5 @@
-//! Little-endian numbers at fixed offsets. Each function panics if `bytes` is too short.
+//! Little-endian numbers at fixed offsets, and lists with length prefixes. The functions for numbers
+//! panic if `bytes` is too short.
 
 #[inline]
 pub fn u32_at(bytes: &[u8], offset: usize) -> u32 {
@@ -18,4 +19,15 @@ pub fn put_u32(bytes: &mut [u8], offset: usize, number: u32) {
 #[inline]
 pub fn put_u64(bytes: &mut [u8], offset: usize, number: u64) {
     bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
+}
+
+/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
+/// item.
+pub(crate) fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = list.split_first_chunk()?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        list = rest;
+        Some(item)
+    })
 }

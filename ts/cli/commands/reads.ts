@@ -43,8 +43,14 @@ const CONSISTENCY_FLAG = [
   'linearizable',
 ] as const;
 
-export function entryToJson({ key, value, revision, ttlMs }: BinaryEntry, keysOnly = false) {
-  return { key: toJsonBytes(key), value: keysOnly ? undefined : toJsonBytes(value), revision, ttlMs };
+export function entryToJson({ key, value, revision, ttlMs, collection }: BinaryEntry, keysOnly = false) {
+  return {
+    key: toJsonBytes(key),
+    value: keysOnly || collection ? undefined : toJsonBytes(value),
+    collection,
+    revision,
+    ttlMs,
+  };
 }
 
 export async function reportMissingKey(keyText: string, io: Io): Promise<ExitCode> {
@@ -106,6 +112,8 @@ function printEntries(entries: readonly BinaryEntry[], flags: ScanFlags, io: Io)
   const encoding = outputEncodingFromOptions(flags);
   const lines = entries.map((entry) => {
     if (encoding === 'json') return `${JSON.stringify(entryToJson(entry, flags.keysOnly))}\n`;
+    if (entry.collection && !flags.keysOnly)
+      return `${formatColumn(io.stdout, entry.key, encoding)}\t(${entry.collection})\n`;
     const columns = flags.keysOnly === true ? [entry.key] : [entry.key, entry.value];
     return `${columns.map((bytes) => formatColumn(io.stdout, bytes, encoding)).join('\t')}\n`;
   });

@@ -23,7 +23,7 @@ async function ttl(keyText: string, duration: string | undefined, flags: TtlFlag
   const key = keyFromArgument(keyText, flags.hexKey);
   const newTtlMs = duration === undefined ? undefined : parseTtl(duration);
   const found = await withClient(flags, io, async (client) => {
-    if (newTtlMs === undefined) return client.getEntry(key);
+    if (newTtlMs === undefined) return (await client.getMany([key]))[0];
     return (await client.touch(key, newTtlMs)) ? { ttlMs: newTtlMs } : undefined;
   });
   if (found === undefined) return reportMissingKey(keyText, io);

@@ -76,7 +76,9 @@ function formatBatch(
   if (encoding === 'json') return `${JSON.stringify({ changes: changes.map(changeToJson), cursor })}\n`;
   const column = (bytes: Uint8Array): string => `\t${formatColumn(stdout, bytes, encoding)}`;
   const formatChange = (change: Change<Uint8Array, Uint8Array>): string =>
-    `${change.type}${'key' in change ? column(change.key) : ''}${'value' in change ? column(change.value) : ''}\n`;
+    'collection' in change
+      ? `put${column(change.key)}\t(${change.collection})\n`
+      : `${change.type}${'key' in change ? column(change.key) : ''}${'value' in change ? column(change.value) : ''}\n`;
   return changes.map(formatChange).join('');
 }
 

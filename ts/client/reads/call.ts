@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { Call } from '../call.js';
 import { isNodeFailure } from '../channel.js';
-import { createEntry } from '../entry.js';
+import { assertNoCollection, createEntry } from '../entry.js';
 import type { EntryCodec, RetainedBytes } from '../entry-codec.js';
 
 /**
@@ -49,20 +49,23 @@ export class ReadCall extends Call {
     return readTimeoutError('the read', this.location?.lastError);
   }
 
-  /** Consumes this call's entries from the response and returns its result. @throws ERAFT_DECODE_FAILED */
+  /** Consumes this call's entries from the response and returns its result. @throws ERAFT_DECODE_FAILED, ERAFT_WRONG_TYPE */
   decodeResult(entries: EntryReader): unknown {
-    if (this.resultKind === 'entries') return this.keys.map((key) => this.#decodeEntry(entries, key));
+    if (this.resultKind === 'entries')
+      return this.keys.map((key) => (entries.next() ? this.#decodeEntry(entries, key) : undefined));
     const key = this.keys[0] as RetainedBytes;
-    if (this.resultKind === 'entry') return this.#decodeEntry(entries, key);
     entries.next();
     if (this.resultKind === 'existence') return entries.present;
+    assertNoCollection(key, entries.collection);
+    if (this.resultKind === 'entry') return this.#decodeEntry(entries, key);
     return entries.present ? this.codec.decodeValue(entries.copyValue(), key) : undefined;
   }
 
   #decodeEntry(entries: EntryReader, key: RetainedBytes): unknown {
-    entries.next();
     if (!entries.present) return undefined;
-    return this.codec.decodeEntry(createEntry(key, entries.copyValue(), entries.revision, entries.ttlMs));
+    return this.codec.decodeEntry(
+      createEntry(key, entries.copyValue(), entries.revision, entries.ttlMs, entries.collection),
+    );
   }
 }
 

@@ -14,6 +14,7 @@ import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
 import type { CallLocation, PendingCalls, Turn } from '../call.js';
 import type { Channel } from '../channel.js';
 import { createEntry } from '../entry.js';
+import type { CollectionType } from '../key-value.js';
 import type { PipelinePool } from '../pipeline.js';
 import { NEVER } from '../queue-progress.js';
 import type { Range } from '../range.js';
@@ -68,6 +69,7 @@ interface RoundResult {
   readonly versions: number[];
   readonly values: (OwnedBytes | undefined)[];
   readonly ttls: (number | undefined)[];
+  readonly collections: (CollectionType | undefined)[];
   /** The total size of the values. */
   bytes: number;
 }
@@ -96,6 +98,7 @@ export class ShardReadCall extends ReadCall {
       result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
       if (entries.present) result.values[keyIndex] = entries.copyValue();
       result.ttls[keyIndex] = entries.ttlMs;
+      result.collections[keyIndex] = entries.collection;
       result.bytes += entries.valueBytes;
     }
   }
@@ -245,6 +248,7 @@ export class CrossShardReads {
       versions: new Array(read.keys.length),
       values: new Array(read.keys.length),
       ttls: new Array(read.keys.length),
+      collections: new Array(read.keys.length),
       bytes: 0,
     };
     const shardCalls: ShardReadCall[] = [];
@@ -278,10 +282,10 @@ export class CrossShardReads {
   }
 
   /** Resolves the call with the result of a round. @throws ERAFT_DECODE_FAILED */
-  #complete(call: ReadCall, { values, versions, ttls }: RoundResult): void {
+  #complete(call: ReadCall, { values, versions, ttls, collections }: RoundResult): void {
     const entries = call.keys.map((key, i) => {
       const value = values[i];
-      return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i]));
+      return value && call.codec.decodeEntry(createEntry(key, value, versions[i] as number, ttls[i], collections[i]));
     });
     this.#pending.resolve(call, entries);
   }

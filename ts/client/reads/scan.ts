@@ -38,6 +38,9 @@ const PAGE_BYTES_DEFAULT = 256 * 1024;
 /** Describes the request in error messages. */
 const PAGE_REQUEST = 'the request for a scan page';
 
+/** An internal option of scans, which sets `ScanRequest.query`. */
+export const QUERY = Symbol('query');
+
 /** The validated options of a scan. */
 interface ScanPlan {
   readonly range: Range;
@@ -46,6 +49,8 @@ interface ScanPlan {
   readonly reverse: boolean;
   readonly keysOnly: boolean;
   readonly skipLocks: boolean;
+  readonly skipCollections: boolean;
+  readonly query: Uint8Array | undefined;
   readonly snapshot: boolean;
   /** Infinity if there is no limit. */
   readonly limit: number;
@@ -70,13 +75,14 @@ const OPTION_NAMES = [
   'pageBytes',
   'keysOnly',
   'skipLocks',
+  'skipCollections',
   'snapshot',
   ...READ_OPTION_NAMES,
 ];
 
 function parseScanOptions(
   codec: EntryCodec<unknown, unknown>,
-  options: ScanOptions<unknown> | undefined,
+  options: (ScanOptions<unknown> & { [QUERY]?: Uint8Array }) | undefined,
   timeoutMs: number,
 ): ScanPlan {
   validateOptionNames('scan', options, OPTION_NAMES);
@@ -94,6 +100,8 @@ function parseScanOptions(
     reverse,
     keysOnly: validateFlag(options?.keysOnly, 'keysOnly'),
     skipLocks: validateFlag(options?.skipLocks, 'skipLocks'),
+    skipCollections: validateFlag(options?.skipCollections, 'skipCollections'),
+    query: options?.[QUERY],
     snapshot: validateFlag(options?.snapshot, 'snapshot'),
     limit: options?.limit ?? Number.POSITIVE_INFINITY,
     pageBytes,
@@ -172,7 +180,8 @@ function copyPage(body: Uint8Array, limit: number, snapshotId: number): RawPage 
   let lastKey: Uint8Array | undefined;
   while (page.entries.next()) {
     const key = page.entries.copyKey();
-    entries.push(createEntry(key, page.entries.copyValue(), page.entries.revision, page.entries.ttlMs));
+    const { revision, ttlMs, collection } = page.entries;
+    entries.push(createEntry(key, page.entries.copyValue(), revision, ttlMs, collection));
     lastKey = key;
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
@@ -368,7 +377,7 @@ export class Scanner {
 
   async #fetchPageFromShard(plan: ScanPlan, state: ScanState, shard: Shard, deadline: number): Promise<FetchedPage> {
     const limit = Math.min(state.limitLeft, LIMITS.scanPageEntriesMax);
-    const { linearizable, reverse, keysOnly, skipLocks, pageBytes = PAGE_BYTES_DEFAULT } = plan;
+    const { linearizable, reverse, keysOnly, skipLocks, skipCollections, query, pageBytes = PAGE_BYTES_DEFAULT } = plan;
     // `SNAPSHOT.open` asks the node to open a new read snapshot.
     const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
     const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
@@ -384,6 +393,8 @@ export class Scanner {
         reverse,
         keysOnly,
         skipLocks,
+        skipCollections,
+        query,
         limit,
         pageBytes,
         snapshot: snapshotId,

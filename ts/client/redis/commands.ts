@@ -104,6 +104,7 @@ function scriptKeys(args: Args): Args {
 function toEraftError(message: string, outcome: Outcome): EraftError {
   // The specific codes promise that nothing was changed.
   const prefix = outcome === 'not-applied' ? message.split(' ', 1)[0] : undefined;
+  if (prefix === 'WRONGTYPE') return new EraftError('ERAFT_WRONG_TYPE', message);
   if (prefix === 'NOPERM') return new EraftError('ERAFT_FORBIDDEN', message);
   return new EraftError(prefix === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
 }

@@ -1,6 +1,7 @@
 // The `tx` argument of a transaction's callback: validates and encodes the arguments of each call, and passes it to
 // the current attempt. See `Transaction` in key-value.ts for the documentation of the methods.
 import { COMMAND } from '../../proto/command-batch.js';
+import { assertNoCollection } from '../entry.js';
 import { type EntryCodec, retain } from '../entry-codec.js';
 import type { Entry, Input, KeyValue, Transaction, TransactionScanOptions, TtlOptions } from '../key-value.js';
 import {
@@ -15,6 +16,7 @@ import {
 import { BOUNDS } from '../range.js';
 import type { Attempt } from './attempt.js';
 import type { StoredEntries } from './backend.js';
+import type { StoredEntry } from './write-set.js';
 
 /** Returns the codec of a handle. @throws TypeError if the handle belongs to another store or client. */
 export type CodecLookup = <K, V>(handle: KeyValue<K, V>) => EntryCodec<K, V>;
@@ -38,11 +40,11 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
   }
 
   get(key: Input<K>, options?: never): Promise<V | undefined> {
-    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeValue(entry.value, entry.key));
+    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeValue(withValue(entry).value, entry.key));
   }
 
   getEntry(key: Input<K>, options?: never): Promise<Entry<K, V> | undefined> {
-    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeEntry(entry));
+    return this.#read([key], options, ([entry]) => entry && this.#codec.decodeEntry(withValue(entry)));
   }
 
   getMany(keys: readonly Input<K>[], options?: never): Promise<(Entry<K, V> | undefined)[]> {
@@ -99,6 +101,12 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
   #encodeKey(key: unknown) {
     return retain(this.#codec.encodeKey(key));
   }
+}
+
+/** @throws ERAFT_WRONG_TYPE */
+function withValue(entry: StoredEntry): StoredEntry {
+  assertNoCollection(entry.key, entry.collection);
+  return entry;
 }
 
 /** The `KeyValue` methods of the same names have options, which must not be ignored silently. */

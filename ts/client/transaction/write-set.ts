@@ -3,7 +3,7 @@ import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '..
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
-import { createEntry } from '../entry.js';
+import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
@@ -58,7 +58,7 @@ export function needsStoredEntry(writes: KeyWrites): boolean {
 /**
  * Returns the entry that a key will have after `writes`. A written entry has revision 0.
  *
- * @throws ERAFT_NOT_A_NUMBER or ERAFT_OUT_OF_RANGE if an increment will fail.
+ * @throws ERAFT_WRONG_TYPE, ERAFT_NOT_A_NUMBER or ERAFT_OUT_OF_RANGE if an increment will fail.
  */
 export function applyWrites(stored: StoredEntry | undefined, writes: KeyWrites): StoredEntry | undefined {
   return writes.reduce(applyWrite, stored);
@@ -74,6 +74,7 @@ function applyWrite(old: StoredEntry | undefined, command: Command): StoredEntry
 
 /** Follows `increment` in native/core/src/store/apply/operations.rs. */
 function incremented(old: StoredEntry | undefined, { key, number }: Command): number {
+  assertNoCollection(key, old?.collection);
   const text = old === undefined ? '0' : toLatin1(old.value);
   if (!/^(0|-?[1-9]\d{0,18})$/.test(text))
     throw new EraftError('ERAFT_NOT_A_NUMBER', `cannot increment ${formatKey(key)}: its value is not an integer`);

@@ -13,6 +13,7 @@ import { FRAME } from '../../proto/frame.js';
 import { SliceCopier } from '../../proto/slice-copier.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
+import type { CollectionType } from '../key-value.js';
 import type { Command } from '../options.js';
 import type { SingleRequests } from '../single-request.js';
 import { assertCommandOk, type ResultDecoder, WriteCall } from '../writes/call.js';
@@ -27,6 +28,7 @@ export interface RawChange {
   readonly cause: number;
   readonly revision: number;
   readonly ttlMs: number | undefined;
+  readonly collection?: CollectionType | undefined;
   readonly key: OwnedBytes;
   readonly value: OwnedBytes;
 }
@@ -146,10 +148,11 @@ function copyPage(body: Uint8Array): ChangePage {
   const copier = new SliceCopier(body, body.length);
   const changes: RawChange[] = [];
   while (page.next()) {
-    const { kind, cause, revision, ttlMs, keyStart, valueStart, valueEnd } = page;
+    const { kind, cause, revision, ttlMs, collection, keyStart, valueStart, valueEnd } = page;
     // In `body`, the value directly follows the key. `copy` takes an offset and a length.
     const key = copier.copy(keyStart, valueStart - keyStart);
-    changes.push({ kind, cause, revision, ttlMs, key, value: copier.copy(valueStart, valueEnd - valueStart) });
+    const value = copier.copy(valueStart, valueEnd - valueStart);
+    changes.push({ kind, cause, revision, ttlMs, collection, key, value });
   }
   return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }

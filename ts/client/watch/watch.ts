@@ -196,9 +196,12 @@ function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
   return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
 }
 
-function decodeChange<K, V>(codec: EntryCodec<K, V>, { kind, key, value, revision, ttlMs }: RawChange): Change<K, V> {
+function decodeChange<K, V>(
+  codec: EntryCodec<K, V>,
+  { kind, key, value, revision, ttlMs, collection }: RawChange,
+): Change<K, V> {
   if (kind === CHANGE.delete) return { type: 'delete', key: codec.decodeKey(key), revision };
-  return { type: 'put', ...codec.decodeEntry(createEntry(key, value, revision, ttlMs)) };
+  return { type: 'put', ...codec.decodeEntry(createEntry(key, value, revision, ttlMs, collection)) };
 }
 
 function createBatch<K, V>(changes: readonly Change<K, V>[], shardCursors: readonly ShardCursor[]): ChangeBatch<K, V> {

@@ -126,11 +126,17 @@ export function assertRangesCounted(result: ResultReader): void {
   );
 }
 
+export function wrongTypeError(subject: string): EraftError {
+  const message = `${subject} found a Redis collection, which only Redis commands can read or change; nothing was changed`;
+  return new EraftError('ERAFT_WRONG_TYPE', message);
+}
+
 export function assertCommandOk(result: ResultReader, operation: string): void {
   const status = result.commandStatus;
   if (status === COMMAND_STATUS.ok) return;
   // For a failed transaction, `result.number` is the index of the operation that failed.
   const subject = operation === 'transaction' ? `operation ${result.number} of the transaction` : operation;
+  if (status === COMMAND_STATUS.wrongType) throw wrongTypeError(result.number < 0 ? 'a value condition' : subject);
   if (status === COMMAND_STATUS.notANumber) {
     throw new EraftError(
       'ERAFT_NOT_A_NUMBER',
@@ -188,7 +194,7 @@ function decodePreviousEntry(call: WriteCall, result: ResultReader, revision: nu
 function decodeEntry(call: WriteCall, keyIndex: number, result: ResultReader): Entry<unknown, unknown> {
   const key = call.keys[keyIndex] as RetainedBytes;
   const ttlMs = result.number || undefined;
-  return call.codec.decodeEntry(createEntry(key, result.copyValue(), result.revision, ttlMs));
+  return call.codec.decodeEntry(createEntry(key, result.copyValue(), result.revision, ttlMs, result.collection));
 }
 
 export const REVISION_ONLY_DECODER: ResultDecoder = {

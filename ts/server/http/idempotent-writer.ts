@@ -16,7 +16,7 @@ import { type Clock, systemClock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { abortError } from '../../client/call.js';
 import type { Condition } from '../../client/key-value.js';
-import { assertRangesCounted, decodeOperationResults } from '../../client/writes/call.js';
+import { assertRangesCounted, decodeOperationResults, wrongTypeError } from '../../client/writes/call.js';
 import { conditionCommand, operationCommand } from '../../client/writes/transact-commands.js';
 import { requestAsClient, retryLeaderChanges } from '../../kv/internal-client.js';
 import {
@@ -163,6 +163,8 @@ function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteRes
       return { ok: false, failed: failedConditions(result, write.when) };
     case COMMAND_STATUS.notANumber:
       throw new EraftError('ERAFT_NOT_A_NUMBER', 'the stored value is not a decimal integer; nothing was written');
+    case COMMAND_STATUS.wrongType:
+      throw wrongTypeError('the write');
     case COMMAND_STATUS.overLimit:
       assertRangesCounted(result);
       throw new EraftError(
@@ -196,5 +198,5 @@ function failedConditions(result: ResultReader, when: readonly Condition[]): Fai
 
 function currentEntry(key: Uint8Array, result: ResultReader): FailedCondition['current'] {
   const value = result.isValueOmitted ? undefined : result.copyValue();
-  return { key, value, revision: result.revision, ttlMs: result.number || undefined };
+  return { key, value, revision: result.revision, ttlMs: result.number || undefined, collection: result.collection };
 }

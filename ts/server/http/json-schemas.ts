@@ -1,6 +1,7 @@
 // The JSON Schemas of request and response bodies, for the OpenAPI description (openapi.ts). Requests may have no
 // unknown fields. Responses may gain fields in later versions, so their schemas allow them.
 import { LIMITS } from '../../base/limits.js';
+import { COLLECTION_TYPES } from '../../proto/collection-type.js';
 
 export type Schema = Readonly<Record<string, unknown>>;
 export type Fields = Readonly<Record<string, Schema>>;
@@ -62,10 +63,14 @@ function dataSchemas(): Fields {
   return {
     Bytes: described(anyOf(STRING, closedObject({ base64 })), 'A key or value: UTF-8 text, or any bytes in base64.'),
     Key: anyOf({ ...STRING, minLength: 1 }, closedObject({ base64: { ...base64, minLength: 2 } })),
-    Entry: object({ key: BYTES, revision: integer() }, { value: BYTES, ttlMs: REMAINING_TTL }),
+    CollectionType: described(choice(...COLLECTION_TYPES), 'The type of a Redis collection, which has no `value`.'),
+    Entry: object(
+      { key: BYTES, revision: integer() },
+      { value: BYTES, collection: ref('CollectionType'), ttlMs: REMAINING_TTL },
+    ),
     Change: object(
       { type: choice('put', 'delete', 'ready', 'reset') },
-      { key: BYTES, value: BYTES, revision: integer(), ttlMs: REMAINING_TTL },
+      { key: BYTES, value: BYTES, collection: ref('CollectionType'), revision: integer(), ttlMs: REMAINING_TTL },
     ),
     Condition: anyOf(
       closedObject({ key: KEY, revision: described(integer(), 'Zero means that the key does not exist.') }),

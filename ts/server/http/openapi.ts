@@ -208,7 +208,7 @@ function keyOperations(noun: string, key: Pick<Endpoint, 'path' | 'requiredQuery
       headers: { 'If-None-Match': described(STRING, 'The ETag of a cached value.') },
       returns: BINARY,
       returnsHeaders: { ...ETAG, 'Eraft-TTL-Ms': REMAINING_TTL },
-      errors: [404],
+      errors: [404, 409],
       responses: { 304: { description: 'The value is unchanged.' } },
     }),
     put: operation(`put${noun}`, 'Store a value', {
@@ -297,6 +297,7 @@ function lockPaths(): Paths {
     requiredQuery: KEY,
     query: READ,
     returns: json(object({ holder: nullable(object({ value: BYTES, token })) })),
+    errors: [409],
   });
   const acquire = operation('acquireLock', 'Acquire a lock', {
     description: 'Waits in FIFO order for at most `timeout`. The body becomes the value of the key.',

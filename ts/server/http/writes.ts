@@ -3,7 +3,14 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS, MiB } from '../../base/limits.js';
-import type { CallOptions, Condition, KeyValue, Operation, OperationResult } from '../../client/key-value.js';
+import type {
+  CallOptions,
+  CollectionType,
+  Condition,
+  KeyValue,
+  Operation,
+  OperationResult,
+} from '../../client/key-value.js';
 import type { Exchange } from './exchange.js';
 import { HttpProblem } from './problem.js';
 
@@ -36,6 +43,7 @@ export interface CurrentEntry {
   readonly value: Uint8Array | undefined;
   readonly revision: number;
   readonly ttlMs?: number | undefined;
+  readonly collection?: CollectionType | undefined;
 }
 
 export interface FailedCondition {
@@ -87,9 +95,15 @@ export function keyValueWriter(kv: KeyValue): Writer {
   };
 }
 
-/** JSON.stringify omits an undefined `value` or `ttlMs`. */
-export function jsonEntry({ key, value, revision, ttlMs }: CurrentEntry): object {
-  return { key: toJsonBytes(key), value: value && toJsonBytes(value), revision, ttlMs };
+/** JSON.stringify omits the undefined fields. */
+export function jsonEntry({ key, value, revision, ttlMs, collection }: CurrentEntry): object {
+  return {
+    key: toJsonBytes(key),
+    value: value && !collection ? toJsonBytes(value) : undefined,
+    collection,
+    revision,
+    ttlMs,
+  };
 }
 
 /**

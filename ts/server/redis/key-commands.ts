@@ -2,6 +2,7 @@
 // are defined by the table in ts/proto/redis-commands.ts. Simple reads and a plain SET bypass the interpreter and use
 // eraft's own client API.
 import { LIMITS, MiB } from '../../base/limits.js';
+import type { CollectionType } from '../../client/key-value.js';
 import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
 import { argAt, type Command, type Commands } from './command.js';
 import { storedKey } from './databases.js';
@@ -31,6 +32,8 @@ const REPLY_BYTES_MAX = 64 * MiB;
  */
 const DELETION_BYTES_MAX = 750_000;
 
+const WRONG_TYPE: Reply = '-WRONGTYPE Operation against a key holding the wrong kind of value\r\n';
+
 const firstArg = (args: Args): Args => args.slice(1, 2);
 const allArgs = (args: Args): Args => args.slice(1);
 
@@ -57,17 +60,22 @@ function readCommand(arity: number, run: (session: Session, args: Args) => Reply
   return { ...logCommand(REDIS_COMMANDS.mget), arity, isLogRead: false, ordering: 'read', run };
 }
 
-function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
+function singleKeyReadCommand(
+  reply: (value: Uint8Array | undefined, resp3: boolean) => Reply,
+  collectionReply = (_: CollectionType): Reply => WRONG_TYPE,
+): Command {
   return readCommand(2, ({ reads, resp3, caller }, args) => {
     const key = argAt(args, 1);
     if (!isValidKey(key)) return reply(undefined, resp3);
     let found: Uint8Array | undefined;
-    const onValue = (_: Buffer, value: Uint8Array): void => {
+    let foundType: CollectionType | undefined;
+    const onValue = (_: Buffer, value: Uint8Array, collection: CollectionType | undefined): void => {
+      foundType = collection;
       found = value;
       // STRLEN and TYPE read a whole value, which the size of their reply does not show.
       if (reply !== valueReply) caller?.chargeWork(value.length);
     };
-    return reads.read([key], onValue).then(() => reply(found, resp3));
+    return reads.read([key], onValue).then(() => (foundType ? collectionReply(foundType) : reply(found, resp3)));
   });
 }
 
@@ -115,7 +123,9 @@ export async function withReplyAccounting(
 function mget(session: Session, args: Args): Promise<Reply> {
   return withReplyAccounting(session, async (encodeValue) => {
     const values = new Map<Buffer, Reply>();
-    await session.reads.read(allArgs(args).filter(isValidKey), (key, value) => values.set(key, encodeValue(value)));
+    await session.reads.read(allArgs(args).filter(isValidKey), (key, value, collection) => {
+      if (collection === undefined) values.set(key, encodeValue(value));
+    });
     return array(allArgs(args).map((key) => values.get(key) ?? nil(session.resp3)));
   });
 }
@@ -155,7 +165,10 @@ async function del(session: Session, args: Args): Promise<Reply> {
 const shortcuts = (store: RedisStore): Commands => ({
   get: { ...singleKeyReadCommand(valueReply), runAsWrite: getThroughLog },
   strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
-  type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
+  type: singleKeyReadCommand(
+    (value) => (value === undefined ? '+none\r\n' : '+string\r\n'),
+    (type) => `+${type}\r\n`,
+  ),
   mget: readCommand(-2, mget),
   exists: readCommand(-2, exists),
   touch: readCommand(-2, exists),

@@ -60,15 +60,19 @@ async function* scanKeyPages(
       if (connection.isClosed) return;
       caller?.chargeWork(KEY_WORK * page.length);
       remaining -= page.length;
-      yield page.map(({ key }) => key.subarray(keyStart));
+      yield page.map(({ key, collection }) => ({ key: key.subarray(keyStart), type: collection ?? 'string' }));
     }
   }
 }
 
-async function filterMatches(timeSlicer: TimeSlicer, page: Uint8Array[], pattern: string): Promise<Uint8Array[]> {
+async function filterMatches(
+  timeSlicer: TimeSlicer,
+  page: { key: Uint8Array }[],
+  pattern: string,
+): Promise<Uint8Array[]> {
   const found: Uint8Array[] = [];
   // Matching can be slow, so the loop periodically yields to the event loop.
-  await timeSlicer.forEach(page.values(), (key) => matchesGlob(pattern, toByteString(key)) && found.push(key));
+  await timeSlicer.forEach(page.values(), ({ key }) => matchesGlob(pattern, toByteString(key)) && found.push(key));
   return found;
 }
 
@@ -82,9 +86,9 @@ function keys(store: RedisStore, session: Session, args: Args, timeSlicer: TimeS
   });
 }
 
-function parseScanOptions(args: Args): { pattern: string; limit: number; type: string } {
+function parseScanOptions(args: Args): { pattern: string; limit: number; type: string | undefined } {
   if (!/^\d{1,20}$/.test(lowerCaseArg(args[1]))) throwRedisError('ERR invalid cursor');
-  const options = { pattern: '*', limit: COUNT_DEFAULT, type: 'string' };
+  const options = { pattern: '*', limit: COUNT_DEFAULT, type: undefined as string | undefined };
   for (let index = 2; index < args.length; index += 2) {
     const [name, value] = [lowerCaseArg(args[index]), args[index + 1] ?? throwRedisError(SYNTAX_ERROR)];
     if (name === 'match') options.pattern = toByteString(value);
@@ -122,12 +126,12 @@ function scan(
     const { pattern, limit, type } = parseScanOptions(args);
     const gt = lastKeyOfCursor(cursors, toByteString(args[1]));
     const found: Reply[] = [];
-    // All values are strings, so for any other TYPE the limit is 0. The cursor stays '0' ("scan complete") unless the
-    // limit is reached.
-    let [remaining, cursor] = [type === 'string' ? limit : 0, '0'];
+    // The cursor stays '0' ("scan complete") unless the limit is reached.
+    let [remaining, cursor] = [limit, '0'];
     for await (const page of scanKeyPages(store, session, pattern, { limit: remaining, ...(gt && { gt }) })) {
-      found.push(...(await filterMatches(timeSlicer, page, pattern)).map(encodeValue));
-      for (const key of page) {
+      const ofType = page.filter((each) => type === undefined || each.type === type);
+      found.push(...(await filterMatches(timeSlicer, ofType, pattern)).map(encodeValue));
+      for (const { key } of page) {
         if (--remaining > 0) continue;
         cursor = String(randomInt(1, 2 ** 48));
         cursors.add(cursor, key, session.caller?.name);

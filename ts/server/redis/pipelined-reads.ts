@@ -9,6 +9,7 @@
 // Assumes: no read command starts while earlier ones are in flight (connection.ts).
 // Tested:  test/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
+import type { CollectionType, Entry } from '../../client/key-value.js';
 import type { Args } from './request-reader.js';
 import type { RedisStore } from './store.js';
 
@@ -17,7 +18,7 @@ const AVAILABILITY_CHECK_MS = 500;
 const UNAVAILABLE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_UNAVAILABLE'] as const;
 
 /** Receives a key that exists, with its value. If it throws, its command fails. */
-type OnValue = (key: Buffer, value: Uint8Array) => void;
+type OnValue = (key: Buffer, value: Uint8Array, collection: CollectionType | undefined) => void;
 
 interface Read {
   readonly keys: Args;
@@ -117,12 +118,12 @@ export class PipelinedReads {
 }
 
 /** Settles `read`, whose entries begin at `offset`. */
-function deliver(read: Read, entries: readonly ({ value: Uint8Array } | undefined)[], offset: number): void {
+function deliver(read: Read, entries: readonly (Entry<unknown, Uint8Array> | undefined)[], offset: number): void {
   let index = offset;
   try {
     for (const key of read.keys) {
       const entry = entries[index++];
-      if (entry !== undefined) read.onValue(key, entry.value);
+      if (entry !== undefined) read.onValue(key, entry.value, entry.collection);
     }
     read.resolve();
   } catch (error) {

@@ -68,6 +68,9 @@ pub struct ParsedScan<'a> {
     pub reverse: bool,
     pub keys_only: bool,
     pub skip_locks: bool,
+    pub skip_collections: bool,
+    /// A Redis command that reads the page's first entry (see `store/read/query.rs`).
+    pub query: Option<&'a [u8]>,
     pub limit: usize,
     pub page_bytes: usize,
     /// Zero reads the current state, and 1 opens a RocksDB snapshot that later pages can use. Any
@@ -188,6 +191,8 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
         end: table.end().map_or(&[][..], |vector| vector.bytes()),
         reverse: table.reverse(),
         skip_locks: table.skip_locks(),
+        skip_collections: table.skip_collections(),
+        query: table.query().map(|vector| vector.bytes()),
         keys_only: table.keys_only(),
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,

@@ -380,15 +380,17 @@ pub mod eraft {
         ///         2 the stored value is not a number (increment).
         ///         3 a limit was exceeded (append, increment, deleteRange).
         ///         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
-        ///         A transaction has status 2, 3 or 4 if one of its operations has.
+        ///         5 the key holds a collection (append, increment, lock, valueIs).
+        ///         A transaction has status 2 to 5 if one of its operations has.
         /// flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
         ///        bit 1: this is a failed condition of the preceding transact result.
         ///        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
+        ///        bits 3 to 5: the entry's type, as in EntryHeader.
         /// count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
         ///        the conditions.
         /// revision: the entry's revision, or 0 if no entry is present.
         /// number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
-        ///         transact with status 2 or 3: the index of the failed operation.
+        ///         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
         ///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
         ///         lock, renew: the fencing token, or 0 if the lock is not held.
         ///         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
@@ -686,7 +688,9 @@ pub mod eraft {
         /// One entry of a ReadResult or ScanPage, in 16 bytes.
         ///
         /// ```text
-        /// key_length_and_flags: bits 0 to 28: the key length in scans, and 0 in point reads.
+        /// key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
+        ///                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
+        ///                                      string has a value.
         ///                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
         ///                       bit 30: the value is omitted because the reply would be too large (point reads only).
         ///                               `value_length` is still its length.
@@ -2097,7 +2101,10 @@ pub mod eraft {
         ///
         /// system: as in CommandBatch.
         ///
-        /// skip_locks: omits the keys of held locks.
+        /// skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
+        ///
+        /// query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
+        /// collection, the command runs on it, whatever key it names, and the entry's value is the RESP2 reply.
         pub struct ScanRequest<'a> {
             pub _tab: ::flatbuffers::Table<'a>,
         }
@@ -2124,6 +2131,8 @@ pub mod eraft {
             pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 20;
             pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 22;
             pub const VT_SKIP_LOCKS: ::flatbuffers::VOffsetT = 24;
+            pub const VT_SKIP_COLLECTIONS: ::flatbuffers::VOffsetT = 26;
+            pub const VT_QUERY: ::flatbuffers::VOffsetT = 28;
 
             #[inline]
             pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
@@ -2142,6 +2151,9 @@ pub mod eraft {
                 let mut builder = ScanRequestBuilder::new(_fbb);
                 builder.add_snapshot(args.snapshot);
                 builder.add_min_revision(args.min_revision);
+                if let Some(x) = args.query {
+                    builder.add_query(x);
+                }
                 builder.add_page_bytes(args.page_bytes);
                 builder.add_limit(args.limit);
                 if let Some(x) = args.end {
@@ -2150,6 +2162,7 @@ pub mod eraft {
                 if let Some(x) = args.first {
                     builder.add_first(x);
                 }
+                builder.add_skip_collections(args.skip_collections);
                 builder.add_skip_locks(args.skip_locks);
                 builder.add_system(args.system);
                 builder.add_keys_only(args.keys_only);
@@ -2283,6 +2296,30 @@ pub mod eraft {
                         .unwrap()
                 }
             }
+            #[inline]
+            pub fn skip_collections(&self) -> bool {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab
+                        .get::<bool>(ScanRequest::VT_SKIP_COLLECTIONS, Some(false))
+                        .unwrap()
+                }
+            }
+            #[inline]
+            pub fn query(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+                // Safety:
+                // Created from valid Table for this object
+                // which contains a valid value in this slot
+                unsafe {
+                    self._tab
+                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
+                            ScanRequest::VT_QUERY,
+                            None,
+                        )
+                }
+            }
         }
 
         impl ::flatbuffers::Verifiable for ScanRequest<'_> {
@@ -2311,6 +2348,12 @@ pub mod eraft {
                     .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
                     .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
                     .visit_field::<bool>("skip_locks", Self::VT_SKIP_LOCKS, false)?
+                    .visit_field::<bool>("skip_collections", Self::VT_SKIP_COLLECTIONS, false)?
+                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
+                        "query",
+                        Self::VT_QUERY,
+                        false,
+                    )?
                     .finish();
                 Ok(())
             }
@@ -2327,6 +2370,8 @@ pub mod eraft {
             pub snapshot: u64,
             pub system: bool,
             pub skip_locks: bool,
+            pub skip_collections: bool,
+            pub query: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
         }
         impl<'a> Default for ScanRequestArgs<'a> {
             #[inline]
@@ -2343,6 +2388,8 @@ pub mod eraft {
                     snapshot: 0,
                     system: false,
                     skip_locks: false,
+                    skip_collections: false,
+                    query: None,
                 }
             }
         }
@@ -2413,6 +2460,22 @@ pub mod eraft {
                     .push_slot::<bool>(ScanRequest::VT_SKIP_LOCKS, skip_locks, false);
             }
             #[inline]
+            pub fn add_skip_collections(&mut self, skip_collections: bool) {
+                self.fbb_.push_slot::<bool>(
+                    ScanRequest::VT_SKIP_COLLECTIONS,
+                    skip_collections,
+                    false,
+                );
+            }
+            #[inline]
+            pub fn add_query(
+                &mut self,
+                query: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
+            ) {
+                self.fbb_
+                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_QUERY, query);
+            }
+            #[inline]
             pub fn new(
                 _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
             ) -> ScanRequestBuilder<'a, 'b, A> {
@@ -2443,6 +2506,8 @@ pub mod eraft {
                 ds.field("snapshot", &self.snapshot());
                 ds.field("system", &self.system());
                 ds.field("skip_locks", &self.skip_locks());
+                ds.field("skip_collections", &self.skip_collections());
+                ds.field("query", &self.query());
                 ds.finish()
             }
         }

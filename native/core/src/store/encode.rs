@@ -7,6 +7,8 @@
 //! from the start of the message. An arrow marks a pointer, `zero` is padding, and `n` is the
 //! length of a vector.
 
+use eraft_redis::ValueType;
+
 use crate::bytes::{put_u32, put_u64};
 use crate::command::limits::REPLY_BYTES_MAX;
 use crate::store::db::keys::NEVER;
@@ -22,6 +24,8 @@ const PRESENT: u32 = 1 << 31;
 const VALUE_OMITTED: u32 = 1 << 30;
 /// A flag in `EntryHeader.key_length_and_flags`: an expiry time follows the value.
 const HAS_TTL: u32 = 1 << 29;
+/// The position of the `ValueType` in `EntryHeader.key_length_and_flags`.
+const TYPE_SHIFT: u32 = 26;
 
 /// Returns the size of an encoded expiry time. A permanent key has none.
 #[inline]
@@ -160,6 +164,7 @@ const READ_ENTRIES_OFFSET: usize = 48;
 pub(super) struct WrittenEntry {
     revision: u64,
     expires_at: u64,
+    value_type: ValueType,
     length: usize,
     /// The offset of the value in `out`, or `None` if the value was omitted.
     value_offset: Option<usize>,
@@ -200,6 +205,7 @@ impl<'o> ReadResultWriter<'o> {
         &mut self,
         revision: u64,
         expires_at: u64,
+        value_type: ValueType,
         value: Option<&[u8]>,
     ) -> WrittenEntry {
         let value = value.unwrap_or_default();
@@ -207,6 +213,7 @@ impl<'o> ReadResultWriter<'o> {
         let written = WrittenEntry {
             revision,
             expires_at,
+            value_type,
             length: value.len(),
             value_offset: fits.then_some(self.out.len()),
         };
@@ -237,6 +244,7 @@ impl<'o> ReadResultWriter<'o> {
         self.write_entry_header(&WrittenEntry {
             revision: 0,
             expires_at: NEVER,
+            value_type: ValueType::String,
             length: 0,
             value_offset: None,
         });
@@ -250,7 +258,7 @@ impl<'o> ReadResultWriter<'o> {
         let flags = if written.value_offset.is_none() {
             VALUE_OMITTED
         } else {
-            ttl_flag(written.expires_at)
+            ttl_flag(written.expires_at) | (written.value_type as u32) << TYPE_SHIFT
         };
         put_u32(self.out, self.next_entry_offset, written.length as u32);
         put_u32(self.out, self.next_entry_offset + 4, PRESENT | flags);
@@ -293,11 +301,19 @@ impl ScanPageWriter {
         entries_end + LENGTH_BYTES + self.data.len() + bytes
     }
 
-    pub(super) fn push(&mut self, key: &[u8], revision: u64, expires_at: u64, value: &[u8]) {
+    pub(super) fn push(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        expires_at: u64,
+        value_type: ValueType,
+        value: &[u8],
+    ) {
+        let flags = PRESENT | ttl_flag(expires_at) | (value_type as u32) << TYPE_SHIFT;
         self.entries
             .extend_from_slice(&(value.len() as u32).to_le_bytes());
         self.entries
-            .extend_from_slice(&(key.len() as u32 | PRESENT | ttl_flag(expires_at)).to_le_bytes());
+            .extend_from_slice(&(key.len() as u32 | flags).to_le_bytes());
         self.entries.extend_from_slice(&revision.to_le_bytes());
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
@@ -369,9 +385,9 @@ mod tests {
     fn read_result_round_trips_through_flatbuffers() {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
-        writer.push_present(3, NEVER, Some(b"xyz"));
+        writer.push_present(3, NEVER, ValueType::String, Some(b"xyz"));
         writer.push_absent(0);
-        writer.push_present(4, NEVER, None);
+        writer.push_present(4, NEVER, ValueType::String, None);
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
         let entries: Vec<_> = read
@@ -388,10 +404,10 @@ mod tests {
     #[test]
     fn scan_page_round_trips_through_flatbuffers() {
         let mut page = ScanPageWriter::default();
-        page.push(b"key", 8, NEVER, b"value");
+        page.push(b"key", 8, NEVER, ValueType::String, b"value");
         let mut out = Vec::new();
         let expected_bytes = page.bytes_with_entry(6);
-        page.push(b"k", 9, NEVER, b"12345");
+        page.push(b"k", 9, NEVER, ValueType::String, b"12345");
         page.finish(
             &mut out,
             ScanPageHeader {

@@ -13,15 +13,17 @@ import * as flatbuffers from 'flatbuffers';
  *         2 the stored value is not a number (increment).
  *         3 a limit was exceeded (append, increment, deleteRange).
  *         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
- *         A transaction has status 2, 3 or 4 if one of its operations has.
+ *         5 the key holds a collection (append, increment, lock, valueIs).
+ *         A transaction has status 2 to 5 if one of its operations has.
  * flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
  *        bit 1: this is a failed condition of the preceding transact result.
  *        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
+ *        bits 3 to 5: the entry's type, as in EntryHeader.
  * count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
  *        the conditions.
  * revision: the entry's revision, or 0 if no entry is present.
  * number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
- *         transact with status 2 or 3: the index of the failed operation.
+ *         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
  *         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
  *         lock, renew: the fencing token, or 0 if the lock is not held.
  *         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.

@@ -8,7 +8,9 @@ import * as flatbuffers from 'flatbuffers';
  * One entry of a ReadResult or ScanPage, in 16 bytes.
  *
  * ```text
- * key_length_and_flags: bits 0 to 28: the key length in scans, and 0 in point reads.
+ * key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
+ *                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
+ *                                      string has a value.
  *                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
  *                       bit 30: the value is omitted because the reply would be too large (point reads only).
  *                               `value_length` is still its length.

@@ -19,7 +19,10 @@ import * as flatbuffers from 'flatbuffers';
  *
  * system: as in CommandBatch.
  *
- * skip_locks: omits the keys of held locks.
+ * skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
+ *
+ * query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
+ * collection, the command runs on it, whatever key it names, and the entry's value is the RESP2 reply.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;
@@ -114,8 +117,28 @@ skipLocks():boolean {
   return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
 }
 
+skipCollections():boolean {
+  const offset = this.bb!.__offset(this.bb_pos, 26);
+  return offset ? !!this.bb!.readInt8(this.bb_pos + offset) : false;
+}
+
+query(index: number):number|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.readUint8(this.bb!.__vector(this.bb_pos + offset) + index) : 0;
+}
+
+queryLength():number {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? this.bb!.__vector_len(this.bb_pos + offset) : 0;
+}
+
+queryArray():Uint8Array|null {
+  const offset = this.bb!.__offset(this.bb_pos, 28);
+  return offset ? new Uint8Array(this.bb!.bytes().buffer, this.bb!.bytes().byteOffset + this.bb!.__vector(this.bb_pos + offset), this.bb!.__vector_len(this.bb_pos + offset)) : null;
+}
+
 static startScanRequest(builder:flatbuffers.Builder) {
-  builder.startObject(11);
+  builder.startObject(13);
 }
 
 static addConsistency(builder:flatbuffers.Builder, consistency:number) {
@@ -186,12 +209,32 @@ static addSkipLocks(builder:flatbuffers.Builder, skipLocks:boolean) {
   builder.addFieldInt8(10, +skipLocks, +false);
 }
 
+static addSkipCollections(builder:flatbuffers.Builder, skipCollections:boolean) {
+  builder.addFieldInt8(11, +skipCollections, +false);
+}
+
+static addQuery(builder:flatbuffers.Builder, queryOffset:flatbuffers.Offset) {
+  builder.addFieldOffset(12, queryOffset, 0);
+}
+
+static createQueryVector(builder:flatbuffers.Builder, data:number[]|Uint8Array):flatbuffers.Offset {
+  builder.startVector(1, data.length, 1);
+  for (let i = data.length - 1; i >= 0; i--) {
+    builder.addInt8(data[i]!);
+  }
+  return builder.endVector();
+}
+
+static startQueryVector(builder:flatbuffers.Builder, numElems:number) {
+  builder.startVector(1, numElems, 1);
+}
+
 static endScanRequest(builder:flatbuffers.Builder):flatbuffers.Offset {
   const offset = builder.endObject();
   return offset;
 }
 
-static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshot:bigint, system:boolean, skipLocks:boolean):flatbuffers.Offset {
+static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRevision:bigint, firstOffset:flatbuffers.Offset, endOffset:flatbuffers.Offset, reverse:boolean, keysOnly:boolean, limit:number, pageBytes:number, snapshot:bigint, system:boolean, skipLocks:boolean, skipCollections:boolean, queryOffset:flatbuffers.Offset):flatbuffers.Offset {
   ScanRequest.startScanRequest(builder);
   ScanRequest.addConsistency(builder, consistency);
   ScanRequest.addMinRevision(builder, minRevision);
@@ -204,6 +247,8 @@ static createScanRequest(builder:flatbuffers.Builder, consistency:number, minRev
   ScanRequest.addSnapshot(builder, snapshot);
   ScanRequest.addSystem(builder, system);
   ScanRequest.addSkipLocks(builder, skipLocks);
+  ScanRequest.addSkipCollections(builder, skipCollections);
+  ScanRequest.addQuery(builder, queryOffset);
   return ScanRequest.endScanRequest(builder);
 }
 }

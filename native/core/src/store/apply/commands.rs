@@ -17,7 +17,7 @@ use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
 use super::redis::RedisExecutor;
 use super::redis_payload::run_id;
-use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder};
+use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder, WRONG_TYPE};
 use super::scripts::{DiscountedScripts, ScriptStore};
 use super::staged_data::StagedData;
 use super::users::replace_users;
@@ -205,7 +205,8 @@ impl<'a> CommandDispatcher<'a> {
             return Ok(());
         }
         let current = self.data.read_and_charge(command.key)?;
-        self.results.push_entry(current.entry(self.data.overlay));
+        self.results
+            .push_previous(current.stored(self.data.overlay));
         self.results.set_last_number(self.data.ttl_ms(&current));
         self.execute_operation(command, revision)?;
         Ok(())
@@ -349,7 +350,7 @@ impl<'a> CommandDispatcher<'a> {
     }
 
     /// Checks one condition. If it fails, adds a result with the key's current revision and value.
-    /// Returns a rejection if a range is too large to count.
+    /// Returns a rejection if a range is too large to count, or a collection is compared to a value.
     fn condition_holds(
         &mut self,
         condition: &Command<'_>,
@@ -373,13 +374,20 @@ impl<'a> CommandDispatcher<'a> {
             kind::REVISION_IS => {
                 entry.map_or(0, |(revision, _)| revision) == condition.number as u64
             }
+            kind::VALUE_IS if current.is_collection(self.data.overlay) => {
+                return Ok(Err(Outcome {
+                    status: WRONG_TYPE,
+                    number: -1,
+                }));
+            }
             kind::VALUE_IS => entry.is_some_and(|(_, value)| value == condition.value),
             kind::EXISTS => entry.is_some(),
             kind::ABSENT => entry.is_none(),
             kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
         };
         if !condition_holds {
-            self.results.push_failed_condition(condition_index, entry);
+            self.results
+                .push_failed_condition(condition_index, current.stored(self.data.overlay));
             self.results.set_last_number(self.data.ttl_ms(&current));
         }
         Ok(Ok(condition_holds))

@@ -18,7 +18,7 @@
 //!          starts far above the revision of its backup.
 //! Tested:  tests/store/locks.rs
 
-use super::results::{Outcome, ResultBuilder};
+use super::results::{Outcome, ResultBuilder, WRONG_TYPE};
 use super::staged_data::StagedData;
 use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 use crate::store::StoreError;
@@ -100,6 +100,9 @@ pub(in crate::store) fn execute_lock(
                 (Some((revision, expires_at)), Some(request_id));
             state.waiters.retain(|(waiter, _)| *waiter != request_id);
             results.push_outcome(Outcome::number(revision as i64));
+        }
+        _ if state.holder.is_none() && data.read_and_charge(name)?.is_collection(data.overlay) => {
+            results.push_outcome(Outcome::rejected(WRONG_TYPE))
         }
         _ => {
             enqueue_waiter(&mut state, request_id, expires_at);

@@ -1,7 +1,7 @@
 //! The operations that compute a key's new entry from its old one: append, increment, journal, and
 //! a put that keeps the TTL.
 
-use super::results::{NOT_A_NUMBER, OK, OVER_LIMIT, Outcome};
+use super::results::{NOT_A_NUMBER, OK, OVER_LIMIT, Outcome, WRONG_TYPE};
 use super::staged_data::{CurrentValue, StagedData};
 use crate::command::limits::VALUE_BYTES_MAX;
 use crate::command::{Command, NUMBER_MAX, kind, parse_number};
@@ -63,6 +63,9 @@ pub(super) fn append(
         length
     };
     data.budget.charge(copied_bytes);
+    if current.is_collection(data.overlay) {
+        return Ok(Outcome::rejected(WRONG_TYPE));
+    }
     if length > VALUE_BYTES_MAX {
         return Ok(Outcome::rejected(OVER_LIMIT));
     }
@@ -94,6 +97,9 @@ pub(super) fn increment(
         return Ok(rejection);
     }
     let current = data.read_and_charge(command.key)?;
+    if current.is_collection(data.overlay) {
+        return Ok(Outcome::rejected(WRONG_TYPE));
+    }
     let Some(old) = current
         .entry(data.overlay)
         .map_or(Some(0), |(_, value)| parse_number(value))

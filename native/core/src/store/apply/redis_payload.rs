@@ -1,21 +1,11 @@
 //! Decodes the value of a `redis` command: a list of the two ACL scopes and the preamble, if the
 //! flags announce them, and then the Redis commands (see `proto/command.fbs`).
 
+pub(super) use crate::bytes::list_items;
 use crate::command::{Command, flag};
 
 /// The id of a run of requests (see `halted_runs.rs`).
 pub(super) type RunId = [u8; 8];
-
-/// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
-/// item.
-pub(super) fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (length, rest) = list.split_first_chunk()?;
-        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        list = rest;
-        Some(item)
-    })
-}
 
 fn after_acl_scopes<'c>(command: &Command<'c>) -> impl Iterator<Item = &'c [u8]> + use<'c> {
     list_items(command.value).skip(2 * usize::from(command.flags & flag::ACL_SCOPED != 0))

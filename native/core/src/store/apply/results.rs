@@ -5,6 +5,7 @@
 
 use crate::command::limits::{REPLY_BYTES_MAX, SESSION_RESULT_BYTES_MAX};
 use crate::generated::command::eraft::command::CommandResult;
+use crate::store::db::value::StoredValue;
 use crate::store::encode::RESULT_BYTES;
 
 pub(in crate::store) const OK: u8 = 0;
@@ -16,6 +17,8 @@ pub(in crate::store) const OVER_LIMIT: u8 = 3;
 /// The command was not executed, but may succeed in a later record. The usual cause is that this
 /// record has reached its limit on work (see `cost.rs`).
 pub(in crate::store) const RETRY_LATER: u8 = 4;
+/// The command needs a string, but its key holds a collection.
+pub(in crate::store) const WRONG_TYPE: u8 = 5;
 
 /// Flag: the result has an entry.
 const PRESENT: u8 = 1;
@@ -23,6 +26,8 @@ const PRESENT: u8 = 1;
 const IS_CONDITION: u8 = 2;
 /// Flag: the entry's value was left out because of a size limit.
 const VALUE_OMITTED: u8 = 4;
+/// The position of the entry's `ValueType` in the flags.
+const TYPE_SHIFT: u8 = 3;
 
 /// The limit on the value bytes in the results of one record. Values beyond it are omitted.
 ///
@@ -167,8 +172,7 @@ impl ResultBuilder {
         }
     }
 
-    /// Adds a successful result that carries a revision and a value, such as the entry that a put
-    /// replaced.
+    /// Adds a successful result that carries a revision and a value.
     pub fn push_entry(&mut self, entry: Option<(u64, &[u8])>) {
         self.push_entry_result(OK, /* flags */ 0, /* count */ 0, entry);
     }
@@ -188,8 +192,19 @@ impl ResultBuilder {
         offset
     }
 
-    pub fn push_failed_condition(&mut self, condition_index: u16, entry: Option<(u64, &[u8])>) {
-        self.push_entry_result(CONDITION_FAILED, IS_CONDITION, condition_index, entry);
+    pub fn push_failed_condition(&mut self, condition_index: u16, stored: Option<StoredValue<'_>>) {
+        self.push_stored(CONDITION_FAILED, IS_CONDITION, condition_index, stored);
+    }
+
+    /// Adds a successful result with the entry that a put or delete replaces.
+    pub fn push_previous(&mut self, stored: Option<StoredValue<'_>>) {
+        self.push_stored(OK, /* flags */ 0, /* count */ 0, stored);
+    }
+
+    fn push_stored(&mut self, status: u8, flags: u8, count: u16, stored: Option<StoredValue<'_>>) {
+        let type_bits = stored.map_or(0, |stored| (stored.value_type as u8) << TYPE_SHIFT);
+        let entry = stored.map(|stored| (stored.revision, stored.visible_bytes()));
+        self.push_entry_result(status, flags | type_bits, count, entry);
     }
 
     /// Removes the failed conditions of the transaction at `offset`. Used if the transaction hits

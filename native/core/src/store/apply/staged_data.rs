@@ -44,6 +44,11 @@ impl CurrentValue<'_> {
         Some((stored.revision, stored.bytes))
     }
 
+    pub fn is_collection(&self, overlay: &Overlay) -> bool {
+        self.stored(overlay)
+            .is_some_and(|stored| stored.is_collection())
+    }
+
     pub fn expires_at(&self, overlay: &Overlay) -> u64 {
         self.stored(overlay)
             .map_or(NEVER, |stored| stored.expires_at)

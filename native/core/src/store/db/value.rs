@@ -66,6 +66,21 @@ impl<'v> StoredValue<'v> {
         })
     }
 
+    #[inline]
+    pub(in crate::store) fn is_collection(&self) -> bool {
+        self.value_type != ValueType::String
+    }
+
+    /// Returns the value that clients see, which is empty for a collection.
+    #[inline]
+    pub(in crate::store) fn visible_bytes(&self) -> &'v [u8] {
+        if self.is_collection() {
+            &[]
+        } else {
+            self.bytes
+        }
+    }
+
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
     pub fn header(&self) -> ([u8; HEADER_BYTES_WITH_TTL], usize) {

@@ -3,6 +3,7 @@
 
 pub(super) mod cross_shard_snapshots;
 pub(super) mod point;
+mod query;
 pub(super) mod read_snapshot;
 pub(super) mod row_cache;
 pub(super) mod rows;

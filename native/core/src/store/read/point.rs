@@ -229,6 +229,10 @@ fn append_cached_value(
     {
         return Ok(CachedRead::NotInMemory);
     }
+    // Only a `ReadResult` can report a type.
+    if stored.is_collection() {
+        return Ok(CachedRead::NotInMemory);
+    }
     out.extend_from_slice(stored.bytes);
     Ok(CachedRead::Found)
 }
@@ -429,9 +433,11 @@ impl<'o> ReadResponse<'o> {
             self.writer.push_absent(self.absence_token(key));
             return Ok(None);
         };
-        let value = (!self.no_values).then_some(stored.bytes);
+        let value = (!self.no_values).then_some(stored.visible_bytes());
         let expires_at = self.clock.to_log_time(stored.expires_at);
-        let written = self.writer.push_present(stored.revision, expires_at, value);
+        let written =
+            self.writer
+                .push_present(stored.revision, expires_at, stored.value_type, value);
         Ok(Some(written))
     }
 }

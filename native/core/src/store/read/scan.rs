@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rocksdb::ReadOptions;
 
 use super::cross_shard_snapshots::CrossShardSnapshots;
+use super::query::run_query;
 use super::read_snapshot::ReadSnapshot;
 use super::scan_snapshots::ScanSnapshots;
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
@@ -191,6 +192,7 @@ fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
             &key[PREFIX_BYTES..],
             stored.revision,
             stored.expires_at,
+            stored.value_type,
             stored.bytes,
         );
         rows.advance();
@@ -257,13 +259,18 @@ fn read_page(
     while let Some((key, row)) = entries.item() {
         // Skip the keys that have expired by the time of the last applied log entry.
         let stored = StoredValue::parse_if_live(row, snapshot.applied().clock())?
-            .filter(|stored| !(scan_request.skip_locks && is_lock_expiry(stored.expires_at)));
+            .filter(|stored| !(scan_request.skip_locks && is_lock_expiry(stored.expires_at)))
+            .filter(|stored| !(scan_request.skip_collections && stored.is_collection()));
         if let Some(stored) = stored {
             let key = &key[PREFIX_BYTES..];
-            let value = if scan_request.keys_only {
-                &[]
-            } else {
-                stored.bytes
+            let reply;
+            let value = match scan_request.query {
+                _ if scan_request.keys_only => &[][..],
+                Some(query) if stored.is_collection() && page.count() == 0 => {
+                    reply = run_query(snapshot, key, stored, query)?;
+                    &reply[..]
+                }
+                _ => stored.visible_bytes(),
             };
             let expires_at = snapshot.applied().clock().to_log_time(stored.expires_at);
             let bytes = key.len() + value.len() + expiry_bytes(expires_at);
@@ -277,7 +284,7 @@ fn read_page(
                 }
                 return Ok((page, true));
             }
-            page.push(key, stored.revision, expires_at, value);
+            page.push(key, stored.revision, expires_at, stored.value_type, value);
         }
         entries.advance();
     }
@@ -299,7 +306,13 @@ fn group_row_page(
     )? {
         let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
-        page.push(key, stored.revision, stored.expires_at, value);
+        page.push(
+            key,
+            stored.revision,
+            stored.expires_at,
+            stored.value_type,
+            value,
+        );
     }
     Ok(page)
 }
