@@ -8,8 +8,8 @@ use super::arguments::{SYNTAX_ERROR, SizeLimit, integer, lowercase_name};
 use super::collection::{copy_value, delete_if_exists};
 use super::expiry::{self, TimeUnit};
 use super::{
-    Event, RedisResult, Reply, Request, command_error, glob, hashes, lists, set_algebra, sets,
-    sorted_sets, streams, strings,
+    Event, RedisResult, Reply, Request, bitmaps, command_error, glob, hashes, lists, set_algebra,
+    sets, sort, sorted_sets, streams, strings,
 };
 
 /// The amount that every command charges to the request's cost budget, a deterministic limit on its
@@ -46,6 +46,12 @@ const FAMILIES: &[(FamilyDispatch, &str, &str)] = &[
         set_algebra::READ_COMMANDS,
         set_algebra::WRITE_COMMANDS,
     ),
+    (
+        bitmaps::dispatch,
+        bitmaps::READ_COMMANDS,
+        bitmaps::WRITE_COMMANDS,
+    ),
+    (sort::dispatch, sort::READ_COMMANDS, sort::WRITE_COMMANDS),
 ];
 
 fn is_listed(names: &str, name: &str) -> bool {

@@ -14,6 +14,7 @@
 //! `ts/server/redis` handles client connections.
 
 mod arguments;
+mod bitmaps;
 mod collection;
 mod commands;
 mod database;
@@ -32,6 +33,7 @@ mod score_index;
 mod script;
 mod set_algebra;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod stored_script;
 mod streams;
