@@ -12,7 +12,7 @@ import {
   type Resolution,
   type StepResult,
 } from '../../ts/kv/txn/protocol.js';
-import { emptyWriteSet, PAYLOAD_HEADER_BYTES } from '../../ts/proto/txn.js';
+import { emptyWriteSet, FETCH_TAG, PAYLOAD_HEADER_BYTES } from '../../ts/proto/txn.js';
 
 const lockName = (letter: string): string => letter.repeat(16);
 
@@ -21,6 +21,12 @@ function keySet(letter: string, count: number, size = PAYLOAD_HEADER_BYTES) {
   const bytes = Buffer.concat([emptyWriteSet(lockName(letter))], size);
   bytes.writeUInt32LE(count, PAYLOAD_HEADER_BYTES - 4);
   return { name: lockName(letter), count, revision: 7, bytes };
+}
+
+/** Returns a read set whose last key has more pages. */
+function withFetch(readSet: ReturnType<typeof keySet>) {
+  readSet.bytes[PAYLOAD_HEADER_BYTES] = FETCH_TAG;
+  return readSet;
 }
 
 function describeEffect(effect: AttemptEffect): string {
@@ -39,6 +45,11 @@ const EVENTS = {
   '2 grants one key': { type: 'prepared', group: 2, result: keySet('B', 1) },
   '2 grants one huge key': { type: 'prepared', group: 2, result: keySet('B', 1, 32 * MiB) },
   '2 grants the rest': { type: 'prepared', group: 2, result: keySet('C', 1) },
+  '2 grants a collection': { type: 'prepared', group: 2, result: withFetch(keySet('B', 1, 100)) },
+  '2 sends some pages': { type: 'fetched', group: 2, result: withFetch(keySet('B', 0, 100)) },
+  '2 sends too many pages': { type: 'fetched', group: 2, result: withFetch(keySet('B', 0, 24 * MiB)) },
+  '2 sends the last pages': { type: 'fetched', group: 2, result: keySet('B', 0) },
+  '2 refuses pages': { type: 'fetched', group: 2, result: 'refused' },
   '3 grants': { type: 'prepared', group: 3, result: keySet('D', 1) },
   '2 refuses': { type: 'prepared', group: 2, result: 'refused' },
   '2 times out': { type: 'prepared', group: 2, result: 'unknown' },
@@ -61,6 +72,8 @@ const STATES = {
   'wounded in 1': [...START, '1 grants', '2 grants', '1 wounds'],
   'wounded in 2': [...START, '1 grants', '2 grants', '2 wounds'],
   'wounded during a prepare': [...START, '1 grants', '3 grants', '2 grants one huge key', '2 wounds'],
+  fetching: [...START, '2 grants a collection'],
+  'wounded during a fetch': [...START, '2 grants a collection', '2 wounds'],
   proposed: [...START, '1 grants', '2 grants', '3 grants'],
   failed: [...START, '1 fails'],
   'waiting in 1': ['next'],
@@ -106,6 +119,13 @@ const ATTEMPT_TABLE: [keyof typeof STATES, keyof typeof EVENTS, next: LockAttemp
   ['wounded in 2', '3 grants', 'locking', ''],
   ['wounded during a prepare', '2 grants the rest', 'locking', 'abort C:n-n, prepare 2:mn'],
   ['wounded during a prepare', '2 refuses', 'locking', 'prepare 2:mn'],
+  ['waiting', '2 grants a collection', 'locking', 'fetch'],
+  ['fetching', '2 sends some pages', 'locking', 'fetch'],
+  ['fetching', '2 sends too many pages', 'locking', 'prepare 2:n'],
+  ['fetching', '2 sends the last pages', 'locking', 'prepare 2:n'],
+  ['fetching', '2 refuses pages', 'failed', 'unlockLocal, abort B:m-m, retry 2'],
+  ['wounded during a fetch', '2 sends some pages', 'locking', 'prepare 2:mn'],
+  ['failed', '2 sends some pages', 'failed', ''],
   ['proposed', '2 wounds', 'proposed', ''],
   ['proposed', '1 fails', 'proposed', ''],
   ['failed', 'next', 'failed', ''],

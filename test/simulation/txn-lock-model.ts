@@ -26,6 +26,7 @@ const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainCh
 
 /** Read set items with this state or a higher one are gaps: locked ranges, whose end is in the item's value. */
 const GAP_STATE = 4;
+const READ_PAGE_STATE = 6;
 /** Sorts after every hex string. */
 const UNBOUNDED = 'g';
 
@@ -98,8 +99,8 @@ export class TxnLockModel {
     if (kind === COMMAND.prepare) {
       const keys = requestedSpans(value).filter((span) => isWithin(span, range));
       if (keys.some((span) => this.#isLocked(span, range))) return false;
-      this.#locked.set(encodeLockId(this.#group, number, revision), keys);
-    } else if (kind === COMMAND.import)
+      if (keys.length > 0) this.#locked.set(encodeLockId(this.#group, number, revision), keys);
+    } else if (kind === COMMAND.import && decodeTxnPayloadHeader(value).count > 0)
       this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
     else if (kind === COMMAND.decide) this.#imported.delete(lockId());
     else if (kind === COMMAND.resolve) {
@@ -160,9 +161,10 @@ function keysOfReadSet(readSet: Uint8Array): Span[] {
   const keys: Span[] = [];
   for (let offset = READ_SET_HEADER_BYTES; offset < readSet.length; ) {
     const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
-    const [key, isGap] = [hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)), view.getUint8(offset) >= GAP_STATE];
+    const [key, state] = [hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)), view.getUint8(offset) & 0xf];
     offset = end + view.getUint32(offset + 4, true);
-    keys.push(isGap ? rangeSpan(key, hex(readSet.subarray(end, offset))) : keySpan(key));
+    if (state !== READ_PAGE_STATE)
+      keys.push(state >= GAP_STATE ? rangeSpan(key, hex(readSet.subarray(end, offset))) : keySpan(key));
   }
   return keys;
 }

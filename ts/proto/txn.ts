@@ -16,6 +16,10 @@ const COUNT_OFFSET = 24;
 export const PAYLOAD_HEADER_BYTES = 28;
 /** Takes the place of the `WANTS` bits in the lock request for a gap. */
 const GAP_TAG = 4;
+/** Starts a *fetch*: a prepare step that locks nothing, and returns more pages under an existing lock. */
+export const FETCH_TAG = 0xff;
+/** A participant ignores the rest of a longer page hint (native/core/src/store/txn/page_hint.rs). */
+const PAGE_HINT_BYTES_MAX = 256 * 1024;
 /** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
 const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
 
@@ -32,9 +36,10 @@ export const LOCK_PRIORITY_BYTES = 14;
 export const DECIDE_FLAG_WOUND = 1;
 
 /** The bits that tell what a coordinator needs to know about a key that it locks. `value` includes revision and TTL. */
-export const WANTS = { nothing: 0, value: 1, existence: 2 } as const;
+export const WANTS = { nothing: 0, value: 1, existence: 2, pages: 8 } as const;
 
 function wantsOf(kind: number, flags: number): number {
+  if (kind === COMMAND.redis || kind === COMMAND.uses) return WANTS.value | WANTS.pages;
   if (kind !== COMMAND.put && kind !== COMMAND.delete) return WANTS.value;
   if ((flags & (COMMAND_FLAG.previous | COMMAND_FLAG.keepTtl)) !== 0) return WANTS.value;
   return (flags & COMMAND_FLAG.returnResult) !== 0 ? WANTS.existence : WANTS.nothing;
@@ -55,6 +60,15 @@ export function decodeBatchKeys(body: Uint8Array): KeyedMap<string, number> {
     keys.set(latin1Key, (keys.get(latin1Key) ?? 0) | wantsOf(kind, flags));
   }
   return keys;
+}
+
+/** Returns the page hints of the Redis requests in the batches, concatenated for each key. @throws ERAFT_BAD_REQUEST */
+export function decodePageHints(bodies: readonly Uint8Array[]): KeyedMap<string, string> {
+  const hints = new KeyedMap<string, string>();
+  for (const { kind, key, value } of bodies.flatMap((body) => decodeCommands(body)))
+    if (kind === COMMAND.uses && value.length > 0)
+      hints.set(toLatin1(key), (hints.get(toLatin1(key)) ?? '') + toLatin1(value));
+  return hints;
 }
 
 /** A non-empty range whose keys are counted until they exceed `count`. An empty `end` means unbounded. */
@@ -81,15 +95,19 @@ export function encodeLockRequests(
   keys: readonly string[],
   wants: (key: string) => number,
   gaps?: KeyedMap<string, CountedRange>,
+  pageHint?: (key: string) => string | undefined,
 ): Buffer {
   let text = '';
   for (const key of keys) {
     if (text.length > LOCK_REQUESTS_BYTES_MAX) break;
     const gap = gaps?.get(key);
-    text += String.fromCharCode(gap === undefined ? wants(key) : GAP_TAG) + u16Text(key.length) + key;
-    if (gap === undefined) continue;
-    const count = Math.min(gap.count, UINT32_MAX);
-    text += u16Text(gap.end.length) + gap.end + u16Text(count & 0xffff) + u16Text(count >>> 16);
+    const tag = gap === undefined ? wants(key) : GAP_TAG;
+    text += String.fromCharCode(tag) + u16Text(key.length) + key;
+    if (gap !== undefined) text += u16Text(gap.end.length) + gap.end + u32Text(Math.min(gap.count, UINT32_MAX));
+    else if ((tag & WANTS.pages) !== 0) {
+      const hint = pageHint?.(key)?.slice(0, PAGE_HINT_BYTES_MAX) ?? '';
+      text += u32Text(hint.length) + hint;
+    }
   }
   return fromLatin1(text);
 }
@@ -98,18 +116,24 @@ function u16Text(number: number): string {
   return String.fromCharCode(number & 0xff, number >> 8);
 }
 
+function u32Text(number: number): string {
+  return u16Text(number & 0xffff) + u16Text(number >>> 16);
+}
+
 /** Decodes the value of a prepare command. `keys` includes the first key of each gap. */
 export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [first: string, end: string][] } {
   const [text, keys, gaps] = [toLatin1(value), [] as string[], [] as [string, string][]];
   let offset = 0;
-  const readKey = (): string => {
-    const start = offset + 2;
-    offset = start + (value[start - 2] ?? 0) + ((value[start - 1] ?? 0) << 8);
-    return text.slice(start, offset);
+  const readU16 = (): number => (value[offset++] ?? 0) + ((value[offset++] ?? 0) << 8);
+  const readText = (length: number): string => {
+    offset += length;
+    return text.slice(offset - length, offset);
   };
-  while (offset < text.length) {
-    const [tag, key] = [value[offset++], readKey()];
+  const readKey = (): string => readText(readU16());
+  while (offset < text.length && value[offset] !== FETCH_TAG) {
+    const [tag = 0, key] = [value[offset++], readKey()];
     keys.push(key);
+    if ((tag & WANTS.pages) !== 0) readText(readU16() + readU16() * 0x1_0000); // the page hint
     if (tag !== GAP_TAG) continue;
     gaps.push([key, readKey()]);
     offset += 4; // the count
@@ -128,6 +152,18 @@ export function decodeTxnPayloadHeader(payload: Uint8Array): { readonly name: st
   if (payload.length < PAYLOAD_HEADER_BYTES) throw malformed('truncated transaction payload header');
   const count = new DataView(payload.buffer, payload.byteOffset).getUint32(COUNT_OFFSET, true);
   return { name: toLatin1(payload.subarray(0, LOCK_ID_BYTES)), count };
+}
+
+/**
+ * Divides the result of a prepare step into its read set and, if the last key has more pages, the value of the fetch
+ * that returns them. That value follows the payload's header, after `FETCH_TAG` and its length as a u32.
+ */
+export function splitFetch(result: Uint8Array): { readonly bytes: Uint8Array; readonly fetch?: Uint8Array } {
+  const start = PAYLOAD_HEADER_BYTES + 5;
+  if (result[PAYLOAD_HEADER_BYTES] !== FETCH_TAG || result.length < start) return { bytes: result };
+  const end = start + new DataView(result.buffer, result.byteOffset).getUint32(start - 4, true);
+  const bytes = Buffer.concat([result.subarray(0, PAYLOAD_HEADER_BYTES), result.subarray(end)]);
+  return { bytes, fetch: result.subarray(start, end) };
 }
 
 /** Returns a write set that releases the lock `name` without changing any key. */

@@ -137,7 +137,7 @@ impl KeyAccess for DatabaseView<'_> {
         self.stored.now()
     }
 
-    fn random_seed(&self) -> u64 {
+    fn random_seed(&mut self) -> u64 {
         self.stored.random_seed()
     }
 

@@ -41,7 +41,9 @@ mod strings;
 mod value_type;
 
 pub use arguments::{KEY_BYTES_MAX, SCRIPT_BYTES_MAX, VALUE_BYTES_MAX};
-pub use collection::{MALFORMED, PAGE_BYTES_MAX, next_page, page_bytes};
+pub use collection::{
+    MALFORMED, PAGE_BYTES_MAX, child_pages, next_page, page_bytes, root_children,
+};
 use error::command_error;
 pub use error::{BUDGET_EXCEEDED, RedisError, RedisResult};
 pub use number::parse_number;

@@ -194,7 +194,9 @@ impl<'k> Members<'k> {
             } else {
                 length - wanted + index
             };
-            let mut rank = (mix(request.keys.random_seed()) % (last as u64 + 1)) as usize;
+            // Unlike a remainder, this stays on the same page if the length changes before a retry.
+            let mut rank =
+                ((u128::from(mix(request.keys.random_seed())) * (last as u128 + 1)) >> 64) as usize;
             if count > 0 && !chosen.insert(rank) {
                 chosen.insert(last);
                 rank = last;

@@ -129,8 +129,8 @@ pub trait KeyAccess {
         self.put_page(key, number, &[])
     }
     /// Returns a number for commands such as SPOP. It is the same on all replicas, and changes
-    /// whenever the request is charged.
-    fn random_seed(&self) -> u64;
+    /// with each call.
+    fn random_seed(&mut self) -> u64;
     /// Deletes a key, which must exist.
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
     /// Sets or clears the expiry time of a key, which must exist.

@@ -5,6 +5,7 @@ import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../..
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
 import { type Command, createCommand } from '../options.js';
+import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';
 import { DIGEST_BYTES, type ScriptDigests, storedSourceOf } from './scripts.js';
 import type { RequestSequence } from './sequence.js';
@@ -53,8 +54,8 @@ export interface RedisRequest {
 
 /** What varies between the executions of one request. */
 export interface Attempt {
-  /** The undeclared keys that earlier executions have needed, latest first. */
-  readonly discoveredKeys: Args;
+  /** Undefined until an execution has lacked keys or pages. */
+  readonly discovery: Discovery | undefined;
   /** The Unix time that the commands see. Zero selects the shard's own time. */
   readonly timeMs: number;
   /** True if the shard lacks one of the request's scripts. */
@@ -85,13 +86,12 @@ export function isValidKey(key: Buffer): boolean {
 
 /**
  * Encodes a request as one `redis` command with subcommands: `unchanged` checks the stamp of a watched key, and `uses`
- * declares a key. The first key goes into the `redis` command itself, and selects the shard that executes it. It is the
- * most recently discovered key, whose shard probably has further undeclared keys, or else the declared key that sorts
- * last.
+ * declares a key. The first key goes into the `redis` command itself, and selects the shard that executes it. Unless
+ * `discovery` chooses it, it is the declared key that sorts last.
  */
 export function encodeRequest(
   { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
-  { discoveredKeys, timeMs, includesSources }: Attempt,
+  { discovery, timeMs, includesSources }: Attempt,
   digests: ScriptDigests,
   runId: Uint8Array,
   isFollower: boolean,
@@ -102,11 +102,11 @@ export function encodeRequest(
   const lists: (readonly Uint8Array[])[] = aclScope ? [aclScope.read, aclScope.write, preamble] : [preamble];
   for (const args of commands) lists.push(digests.replaceSource(args));
   const value = encodeLists(lists);
-  const subcommands: Command[] = [];
+  const subcommands = discovery?.declarations() ?? [];
   for (const [key, stamp] of watched)
     subcommands.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
-  const declared = keysToDeclare(keys, subcommands.length, value.length);
-  const allKeys = discoveredKeys.length === 0 ? declared : [...discoveredKeys, ...declared];
+  const declared = keysToDeclare(keys, subcommands.length, value.length + commandsBytes(subcommands));
+  const allKeys = discovery?.routingKey === undefined ? declared : [discovery.routingKey, ...declared];
   const key = allKeys[0] ?? subcommands[0]?.key ?? SMALLEST_KEY;
   if (allKeys.length > 1) for (const other of allKeys.slice(1)) subcommands.push(createCommand(COMMAND.uses, other));
   const flags =

@@ -2,18 +2,19 @@
 // The Redis listener and the `redis` method of a client both use this.
 //
 // A request declares its keys in advance, because they determine which shards take part. A script may also use
-// undeclared keys. If one of them is in another shard, the request changes nothing, reports that key, and is retried
-// with that key declared.
+// undeclared keys. If some are in another shard, the request changes nothing, reports them, and is retried with
+// them declared (discovery.ts).
 import { createHash } from 'node:crypto';
 import type { Clock, Random } from '../../base/clock.js';
-import { type Args, DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
+import type { Discovery } from './discovery.js';
+import { DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
 import { type RedisResult, throwRedisError } from './result.js';
 import { ScriptDigests } from './scripts.js';
 import { RequestSequence } from './sequence.js';
-import { Submission, type WritePath } from './submission.js';
+import { type OnSubmitted, Submission, type WritePath } from './submission.js';
 
-/** Limited, because a request is retried once for each undeclared key in another shard. */
-const UNDECLARED_KEYS_MAX = 64;
+/** A request whose keys are stable rarely needs more executions than this. */
+const CONCURRENT_EXECUTIONS_MAX = 6;
 
 export class RedisRequests {
   /** True once a script has been retried because it used an undeclared key. */
@@ -47,48 +48,38 @@ export class RedisRequests {
    */
   run(request: RedisRequest, timeMs: number): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
-      const onResult = (result: RedisResult): void => {
-        const { missingKey } = result;
-        resolve(missingKey === undefined ? result : this.#discoverKeys(request, missingKey, timeMs));
-      };
-      this.#submit(request, /* discoveredKeys */ [], timeMs, onResult, reject);
+      const onResult: OnSubmitted = (result, discovery) =>
+        resolve(discovery === undefined ? result : this.#discoverKeys(request, discovery, timeMs));
+      this.#submit(request, /* discovery */ undefined, timeMs, onResult, reject);
     });
   }
 
-  async #discoverKeys(request: RedisRequest, missingKey: Buffer, timeMs: number): Promise<RedisResult> {
+  async #discoverKeys(request: RedisRequest, discovery: Discovery, timeMs: number): Promise<RedisResult> {
     this.#validateKeyCount(request);
     this.hasSeenUndeclaredKeys = true;
-    // Run the retries of one script one at a time. If the script derives keys from a counter, concurrent runs would
-    // keep changing the keys that it needs.
     const deadline = this.#clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
+    const retryUpTo = async (executions: number): Promise<RedisResult> => {
+      while (this.#clock.now() <= deadline) {
+        const result = await this.#runOnce(request, discovery, timeMs);
+        if (result.report === undefined || discovery.executions >= executions) return result;
+      }
+      return throwRedisError(
+        'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
+      );
+    };
     const source = request.commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
     const script = createHash('sha1').update(source).digest('hex');
-    const run = (): Promise<RedisResult> => this.#retryWithDiscoveredKeys(request, [missingKey], timeMs, deadline);
+    if (!this.#retriesByScript.has(script)) {
+      const result = await retryUpTo(CONCURRENT_EXECUTIONS_MAX);
+      if (result.report === undefined) return result;
+    }
+    // Run further retries of one script one at a time. If the script derives keys in several shards from a counter,
+    // concurrent runs would keep changing the keys that it needs.
+    const run = (): Promise<RedisResult> => retryUpTo(Number.POSITIVE_INFINITY);
     const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);
     this.#retriesByScript.set(script, retry);
     return await retry.finally(
       () => this.#retriesByScript.get(script) === retry && this.#retriesByScript.delete(script),
-    );
-  }
-
-  async #retryWithDiscoveredKeys(
-    request: RedisRequest,
-    discoveredKeys: Buffer[],
-    timeMs: number,
-    deadline: number,
-  ): Promise<RedisResult> {
-    while (discoveredKeys.length <= UNDECLARED_KEYS_MAX) {
-      if (this.#clock.now() > deadline)
-        throwRedisError(
-          'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
-        );
-      const result = await this.#runOnce(request, discoveredKeys, timeMs);
-      const { missingKey } = result;
-      if (missingKey === undefined) return result;
-      discoveredKeys.unshift(missingKey);
-    }
-    return throwRedisError(
-      `CROSSSLOT the script uses more than ${UNDECLARED_KEYS_MAX} undeclared keys in other shards, or declares too many keys; nothing was changed. Pass all keys in KEYS, at most ${DECLARED_KEYS_MAX}`,
     );
   }
 
@@ -102,18 +93,18 @@ export class RedisRequests {
       );
   }
 
-  #runOnce(request: RedisRequest, discoveredKeys: Args, timeMs: number): Promise<RedisResult> {
-    return new Promise((resolve, reject) => this.#submit(request, discoveredKeys, timeMs, resolve, reject));
+  #runOnce(request: RedisRequest, discovery: Discovery, timeMs: number): Promise<RedisResult> {
+    return new Promise((resolve, reject) => this.#submit(request, discovery, timeMs, resolve, reject));
   }
 
   #submit(
     request: RedisRequest,
-    discoveredKeys: Args,
+    discovery: Discovery | undefined,
     timeMs: number,
-    resolve: (result: RedisResult) => void,
+    resolve: OnSubmitted,
     reject: (error: unknown) => void,
   ): void {
     const { sequence = this.createSequence() } = request;
-    sequence.add(new Submission(this.#path, sequence, request, discoveredKeys, timeMs, resolve, reject));
+    sequence.add(new Submission(this.#path, sequence, request, discovery, timeMs, resolve, reject));
   }
 }

@@ -1,6 +1,5 @@
 // The result of a Redis request, as the state machine reports it (proto/command.fbs). Replies are RESP-encoded, and held
 // in Latin-1 strings with one character per byte.
-import { fromLatin1 } from '../../base/bytes.js';
 import { COMMAND_STATUS } from '../../proto/result-batch.js';
 import { assertCommandOk, type ResultDecoder } from '../writes/call.js';
 
@@ -49,11 +48,10 @@ export class RedisResult {
     return this.#status === STATUS_SCRIPT_MISSING;
   }
 
-  /**
-   * An undeclared key in another shard that a script tried to access, or undefined. If it is set, nothing was changed.
-   */
-  get missingKey(): Buffer | undefined {
-    return this.#status === RESULT_STATUS.keyMissing ? fromLatin1(this.#value) : undefined;
+  /** Set if nothing was changed because the request lacked keys or pages of other shards (discovery.ts). */
+  get report(): string | undefined {
+    const hasReport = this.#status === RESULT_STATUS.keyMissing || (this.isPostponed && this.#value !== '');
+    return hasReport ? this.#value : undefined;
   }
 
   /** Returns one reply per command. @throws RedisError if the request was rolled back. */
@@ -80,7 +78,12 @@ export const RESULT_DECODER: ResultDecoder = {
   decode(_call, result, revision) {
     const work = result.number;
     if (result.commandStatus === COMMAND_STATUS.retryLater)
-      return new RedisResult(revision, Math.abs(work), work < 0 ? STATUS_SCRIPT_MISSING : STATUS_POSTPONED);
+      return new RedisResult(
+        revision,
+        Math.abs(work),
+        work < 0 ? STATUS_SCRIPT_MISSING : STATUS_POSTPONED,
+        result.latin1Value(),
+      );
     assertCommandOk(result, 'the command');
     // `revision` is the revision of this write. The `result.revision` field is reused to carry a RESULT_STATUS.
     return new RedisResult(revision, work, result.revision, result.latin1Value());

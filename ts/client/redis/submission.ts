@@ -1,14 +1,14 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
 import { EraftError } from '../../base/errors.js';
-import { COMMAND_HEADER_BYTES } from '../../proto/command-batch.js';
 import { abortError, type ClientLifecycle, type Turn } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
 import type { Command } from '../options.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
-import { type Args, type Attempt, encodeRequest, isReadOnly, type RedisRequest } from './request.js';
+import { commandsBytes, Discovery } from './discovery.js';
+import { type Attempt, encodeRequest, isReadOnly, type RedisRequest } from './request.js';
 import { POSTPONED, RESULT_DECODER, type RedisResult } from './result.js';
 import type { ScriptDigests } from './scripts.js';
 import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
@@ -23,6 +23,8 @@ export interface WritePath {
 }
 
 type OnResult = (result: RedisResult) => void;
+/** `discovery` is set if the request lacked keys, and must be submitted again. */
+export type OnSubmitted = (result: RedisResult, discovery: Discovery | undefined) => void;
 type OnError = (error: unknown) => void;
 
 class RedisCall extends WriteCall {
@@ -42,10 +44,10 @@ export class Submission implements SequencedRequest, Attempt {
   order = 0;
   includesSources = false;
   readonly deadline: number;
-  readonly discoveredKeys: Args;
+  discovery: Discovery | undefined;
   readonly timeMs: number;
   readonly reject: OnError;
-  readonly #resolve: OnResult;
+  readonly #resolve: OnSubmitted;
   readonly #path: WritePath;
   readonly #sequence: RequestSequence;
   readonly #request: RedisRequest;
@@ -54,15 +56,15 @@ export class Submission implements SequencedRequest, Attempt {
     path: WritePath,
     sequence: RequestSequence,
     request: RedisRequest,
-    discoveredKeys: Args,
+    discovery: Discovery | undefined,
     timeMs: number,
-    resolve: OnResult,
+    resolve: OnSubmitted,
     reject: OnError,
   ) {
     this.#path = path;
     this.#sequence = sequence;
     this.#request = request;
-    this.discoveredKeys = discoveredKeys;
+    this.discovery = discovery;
     this.timeMs = timeMs;
     this.#resolve = resolve;
     this.reject = reject;
@@ -85,7 +87,7 @@ export class Submission implements SequencedRequest, Attempt {
     schedule({
       group,
       isCrossShard: groups.some((other) => other !== group),
-      bytes: commands.reduce((sum, { key, value }) => sum + COMMAND_HEADER_BYTES + key.length + value.length, 0),
+      bytes: commandsBytes(commands),
       deadline: this.#newDeadline(),
       submit: () => new Promise((resolve, reject) => this.#submit(commands, run, resolve, reject)),
     }).then(onResult, onError);
@@ -114,12 +116,16 @@ export class Submission implements SequencedRequest, Attempt {
   }
 
   #onResult(result: RedisResult): void {
-    if (result.isPostponed) {
+    const hasReport = result.report !== undefined;
+    if (hasReport) this.discovery ??= new Discovery(this.#path.shardMap);
+    const error = hasReport ? this.discovery?.add(result) : undefined;
+    if (error !== undefined) this.#onError(error);
+    else if (result.isPostponed) {
       this.includesSources ||= result.isScriptMissing;
       this.#sequence.onPostponed(this);
     } else {
       this.#sequence.onFinished(/* wasExecuted */ true);
-      this.#resolve(result);
+      this.#resolve(result, hasReport ? this.discovery : undefined);
     }
   }
 

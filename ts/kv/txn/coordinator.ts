@@ -14,7 +14,14 @@ import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, batchStatusOf } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { type CountedRange, decodeBatchKeys, decodeBatchRanges, encodeLockRequests, WANTS } from '../../proto/txn.js';
+import {
+  type CountedRange,
+  decodeBatchKeys,
+  decodeBatchRanges,
+  decodePageHints,
+  encodeLockRequests,
+  WANTS,
+} from '../../proto/txn.js';
 import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
@@ -74,6 +81,8 @@ interface RunningAttempt extends LockPlan {
   /** The place of this shard's own keys in its lock queue. It stops other transactions from locking them. */
   localLock?: LockRequest | undefined;
   localLockTimeout?: Timer;
+  /** Decoded when a Redis request first needs them. */
+  pageHints?: KeyedMap<string, string>;
 }
 
 interface CoordinatorDeps {
@@ -275,7 +284,8 @@ export class Coordinator implements ResponseInterceptor {
   #perform(attempt: RunningAttempt, effects: readonly AttemptEffect[]): void {
     for (const effect of effects) {
       if (effect.type === 'lockLocal') this.#lockLocal(attempt, effect.keys);
-      else if (effect.type === 'prepare') this.#prepare(attempt, effect.group, effect.keys, effect.mayReadValues);
+      else if (effect.type === 'prepare') this.#prepare(attempt, effect);
+      else if (effect.type === 'fetch') this.#sendPrepare(attempt, 'fetched', effect.group, effect.key, effect.value);
       else if (effect.type === 'forgetResolved') this.forgetResolved();
       else if (effect.type === 'import') this.#import(effect.lock, attempt.term);
       else if (effect.type === 'execute') for (const batch of attempt.batches) this.#proposeBatch(batch);
@@ -320,12 +330,27 @@ export class Coordinator implements ResponseInterceptor {
     this.#deps.lockQueue.remove(localLock);
   }
 
-  #prepare(attempt: RunningAttempt, group: number, keys: readonly string[], mayReadValues: boolean): void {
-    const allowed = WANTS.existence | (mayReadValues ? WANTS.value : 0);
-    const lockRequests = encodeLockRequests(keys, (key) => (attempt.keys.get(key) ?? 0) & allowed, attempt.gaps);
-    const value = Buffer.concat([fromLatin1(attempt.priority), lockRequests]);
-    const step = { kind: COMMAND.prepare, key: keys[0] ?? '', value, number: this.#deps.replica.groupId };
-    this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type: 'prepared', group, result }));
+  #prepare(attempt: RunningAttempt, effect: AttemptEffect & { type: 'prepare' }): void {
+    const { group, keys, mayReadValues, mayReadPages } = effect;
+    const allowed = WANTS.existence | (mayReadValues ? WANTS.value : 0) | (mayReadPages ? WANTS.pages : 0);
+    const wants = (key: string): number => (attempt.keys.get(key) ?? 0) & allowed;
+    const lockRequests = encodeLockRequests(keys, wants, attempt.gaps, (key) => {
+      attempt.pageHints ??= decodePageHints(attempt.batches.map(({ frame }) => frameBody(frame)));
+      return attempt.pageHints.get(key);
+    });
+    this.#sendPrepare(attempt, 'prepared', group, keys[0] ?? '', lockRequests);
+  }
+
+  #sendPrepare(
+    attempt: RunningAttempt,
+    type: 'prepared' | 'fetched',
+    group: number,
+    key: string,
+    request: Uint8Array,
+  ): void {
+    const value = Buffer.concat([fromLatin1(attempt.priority), request]);
+    const step = { kind: COMMAND.prepare, key, value, number: this.#deps.replica.groupId };
+    this.#deps.steps.send(group, step, (result) => this.#dispatch(attempt, { type, group, result }));
   }
 
   /** The import is valid only if it is appended in `term`. */
@@ -337,6 +362,8 @@ export class Coordinator implements ResponseInterceptor {
       // For example, the disk is full. The decide step would fail too, so release the lock now.
       if (result === 'refused') this.#abort(lock);
     });
+    // If one of these fails, the requests that need its pages are retried.
+    for (const value of lock.pages) this.#proposeStep({ kind: COMMAND.import, value, number: term });
   }
 
   #decide(lock: TxnLock): void {

@@ -7,7 +7,13 @@ import { EraftError } from '../../base/errors.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, type DecodedCommand } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
-import { DECIDE_FLAG_WOUND, decodeLockRequests, decodeTxnPayloadHeader, LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
+import {
+  DECIDE_FLAG_WOUND,
+  decodeLockRequests,
+  decodeTxnPayloadHeader,
+  FETCH_TAG,
+  LOCK_PRIORITY_BYTES,
+} from '../../proto/txn.js';
 import { readResponse } from '../internal-client.js';
 import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
@@ -65,6 +71,10 @@ export class Participant implements ResponseInterceptor {
     const [priority, keys] = [toLatin1(value.subarray(0, LOCK_PRIORITY_BYTES)), value.subarray(LOCK_PRIORITY_BYTES)];
     const step = { kind: COMMAND.prepare, key: toLatin1(key), value: keys, number: coordinator };
     const frame = encodeStep(this.#replica.groupId, step);
+    if (keys[0] === FETCH_TAG) {
+      this.#propose(frame, pending); // its key is already locked
+      return;
+    }
     const requested = decodeLockRequests(keys);
     const lockRequest = new LockRequest('lock', priority, requested.keys, requested.gaps);
     this.#pendingPrepares.set(pending, lockRequest);

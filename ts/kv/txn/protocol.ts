@@ -16,7 +16,7 @@
 
 import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import { decodeTxnPayloadHeader, emptyWriteSet } from '../../proto/txn.js';
+import { decodeTxnPayloadHeader, emptyWriteSet, splitFetch } from '../../proto/txn.js';
 import { type LockPlan, lastKeyOf } from './lock-plan.js';
 
 /**
@@ -24,6 +24,8 @@ import { type LockPlan, lastKeyOf } from './lock-plan.js';
  * values are not executed.
  */
 const READ_SET_BYTES_MAX = 32 * MiB;
+/** Once the read sets total this size, no more pages of collections are requested. That leaves room for values. */
+const PAGES_BYTES_MAX = 24 * MiB;
 
 interface StepOutput {
   /** The revision (write sequence number) of the shard that ran the step. */
@@ -65,20 +67,21 @@ export interface TxnLock {
   readonly lastKey: string;
 }
 
-/** A lock that a participant has granted, with its read set. */
-export type PreparedLock = TxnLock & KeySetChunk;
+/** A lock that a participant has granted, with its read set. Fetches add payloads that have only `pages`. */
+export type PreparedLock = TxnLock & KeySetChunk & { readonly pages: Uint8Array[] };
 
 /** `group` is the shard whose keys the event concerns. */
 export type AttemptEvent =
   | { type: 'requestNext' }
-  | { type: 'prepared'; group: number; result: StepResult }
+  | { type: 'prepared' | 'fetched'; group: number; result: StepResult }
   | { type: 'lockedLocally' | 'wounded'; group: number }
   | { type: 'failed'; group: number; isQueueMoving?: boolean };
 
 /** `Coordinator.#perform` carries these out. The *local* keys are those in the coordinator's own shard. */
 export type AttemptEffect =
   | { type: 'lockLocal'; keys: readonly string[] }
-  | { type: 'prepare'; group: number; keys: readonly string[]; mayReadValues: boolean }
+  | { type: 'prepare'; group: number; keys: readonly string[]; mayReadValues: boolean; mayReadPages: boolean }
+  | { type: 'fetch'; group: number; key: string; value: Uint8Array }
   | { type: 'import' | 'decide' | 'abort'; lock: PreparedLock }
   | { type: 'forgetResolved' | 'execute' | 'unlockLocal' }
   | { type: 'retry'; group: number; isQueueMoving: boolean };
@@ -145,6 +148,8 @@ export class LockAttempt {
       }
       case 'prepared':
         return this.#onPrepared(this.#shard(event.group), event.result);
+      case 'fetched':
+        return this.#onFetched(this.#shard(event.group), event.result);
       case 'lockedLocally':
         this.#shard(event.group).state = 'locked';
         return this.#proposeIfLocked();
@@ -181,12 +186,30 @@ export class LockAttempt {
     const lastLocked = requestedKeys[readSet.count - 1] ?? firstKey;
     const lastGap = this.#gaps?.get(lastLocked);
     const lastKey = lastGap === undefined ? lastLocked : lastKeyOf(lastGap);
-    const { revision, bytes, name, count } = readSet;
-    const lock = { revision, bytes, name, count, coordinator: this.#coordinator, firstKey, lastKey };
+    const { revision, name, count } = readSet;
+    const { bytes, fetch } = splitFetch(readSet.bytes);
+    const lock = { revision, bytes, name, count, coordinator: this.#coordinator, firstKey, lastKey, pages: [] };
     if (shard.state === 'released') return [{ type: 'abort', lock }, ...this.#request(shard)];
     shard.locks.push(lock);
     this.#readSetBytes += lock.bytes.length;
-    if (readSet.count < requestedKeys.length) return this.#request(shard, requestedKeys.slice(readSet.count));
+    return this.#requestRemainder(shard, lock, fetch);
+  }
+
+  #onFetched(shard: ShardKeys, result: StepResult): AttemptEffect[] {
+    const lock = shard.locks.at(-1);
+    if (lock === undefined) return this.#request(shard); // released during the fetch
+    if (typeof result === 'string') return this.#fail(shard.group, /* isQueueMoving */ false);
+    const { bytes, fetch } = splitFetch(result.bytes);
+    lock.pages.push(bytes);
+    this.#readSetBytes += bytes.length;
+    return this.#requestRemainder(shard, lock, fetch);
+  }
+
+  /** Requests the remaining pages of the shard's latest lock, and then its remaining keys. */
+  #requestRemainder(shard: ShardKeys, lock: PreparedLock, fetch: Uint8Array | undefined): AttemptEffect[] {
+    if (fetch !== undefined && this.#readSetBytes < PAGES_BYTES_MAX)
+      return [{ type: 'fetch', group: shard.group, key: lock.lastKey, value: fetch }];
+    if (lock.count < shard.requestedKeys.length) return this.#request(shard, shard.requestedKeys.slice(lock.count));
     shard.state = 'locked';
     return this.#proposeIfLocked();
   }
@@ -207,13 +230,16 @@ export class LockAttempt {
     shard.state = 'waiting';
     shard.requestedKeys = keys;
     if (shard.group === this.#coordinator) return [{ type: 'lockLocal', keys }];
-    return [{ type: 'prepare', group: shard.group, keys, mayReadValues: this.#readSetBytes < READ_SET_BYTES_MAX }];
+    const mayReadValues = this.#readSetBytes < READ_SET_BYTES_MAX;
+    const mayReadPages = this.#readSetBytes < PAGES_BYTES_MAX;
+    return [{ type: 'prepare', group: shard.group, keys, mayReadValues, mayReadPages }];
   }
 
   #release(shard: ShardKeys): AttemptEffect[] {
     shard.state = 'released';
     if (shard.group === this.#coordinator) return [{ type: 'unlockLocal' }];
-    for (const { bytes } of shard.locks) this.#readSetBytes -= bytes.length;
+    for (const { bytes, pages } of shard.locks)
+      for (const { length } of [bytes, ...pages]) this.#readSetBytes -= length;
     return shard.locks.splice(0).map((lock) => ({ type: 'abort', lock }));
   }
 

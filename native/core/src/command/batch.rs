@@ -9,7 +9,8 @@ use super::BatchError;
 use super::error::malformed;
 use super::limits::{
     BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, DELETE_RANGE_KEYS_MAX,
-    EVENT_BATCH_ID_BYTES, KEY_BYTES_MAX, SESSION_WINDOW, TRANSACTION_RANGES_MAX, VALUE_BYTES_MAX,
+    EVENT_BATCH_ID_BYTES, KEY_BYTES_MAX, PAGE_WALK_BYTES, SESSION_WINDOW, TRANSACTION_RANGES_MAX,
+    VALUE_BYTES_MAX,
 };
 use crate::bytes::{u32_at, u64_at};
 use crate::generated::command::eraft::command as fbs;
@@ -630,7 +631,8 @@ fn check_sub_command(
         return require_key(header).and(match header.kind {
             // `USES` names another key that the Redis command accesses. `UNCHANGED` names a key of
             // an earlier Redis WATCH, and its value is the version that the key must still have.
-            kind::USES => require_no_value_or_number(header),
+            // The value of `USES` is a page hint, and its number a seed.
+            kind::USES if header.value_length.is_multiple_of(PAGE_WALK_BYTES) => Ok(()),
             kind::UNCHANGED if header.number == 0 => Ok(()),
             _ => malformed("invalid sub-command in a Redis command"),
         });

@@ -35,6 +35,9 @@ pub const PEER_FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// for the headers that `crate::engine` adds.
 pub(crate) const REPLY_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - 256;
 
+/// The size of one element of a page hint (see `store/txn/page_hint.rs`).
+pub(crate) const PAGE_WALK_BYTES: usize = 16;
+
 const _: () = assert!(ENTRY_BYTES_MAX == crate::record::RECORD_PAYLOAD_BYTES_MAX);
 // A response always has space for the result headers of the largest batch (24 bytes per command, 16
 // per read key), plus one value. Here and below, 4096 and 1024 are generous allowances for framing.

@@ -85,6 +85,22 @@ pub fn page_bytes(header: &[u8]) -> u64 {
     bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
+/// Returns the pages directly below a node, in order. A leaf has none.
+pub fn child_pages(node: &[u8]) -> Vec<u64> {
+    match node::height(node) {
+        0 => Vec::new(),
+        _ => node::entries(node)
+            .filter_map(|entry| entry.child_page())
+            .collect(),
+    }
+}
+
+/// Returns the `child_pages` of both roots in a header.
+pub fn root_children(header: &[u8]) -> [Vec<u64>; 2] {
+    let children = parse_header(header).map(|(roots, _)| roots.map(|root| child_pages(&root.node)));
+    children.unwrap_or_default()
+}
+
 fn parse_header(header: &[u8]) -> Option<([Root; 2], &[u8])> {
     let mut rest = header.get(16..)?;
     let mut next_root = || {

@@ -175,7 +175,11 @@ impl<'a> CommandDispatcher<'a> {
                     group_keyspace: self.group_keyspace,
                     discounted: self.scripts,
                 };
-                redis.execute(sub_commands, scripts, self.unix_time, changes, self.results)?
+                let imported_pages =
+                    redis.execute(sub_commands, scripts, self.unix_time, changes, self.results)?;
+                if let Some(pages) = imported_pages {
+                    pages.commit(self.txn_locks, self.term);
+                }
             }
             kind::DELETE_RANGE => {
                 let outcome = self.ranges.delete_range(data, command, revision)?;

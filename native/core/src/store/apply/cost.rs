@@ -118,10 +118,6 @@ impl CostBudget {
         self.call_cost
     }
 
-    pub fn command_cost(&self) -> usize {
-        self.command_cost
-    }
-
     pub fn begin_record(&mut self) {
         (
             self.record_cost,

@@ -27,6 +27,8 @@ use crate::command::{Command, Commands, flag, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::NEVER;
 use crate::store::txn::cross_shard::KeyOwnership;
+use crate::store::txn::discovery::Discovery;
+use crate::store::txn::imported_pages::ImportedPages;
 use crate::store::watch::change_log::{ChangeCapture, change};
 
 const TOO_MANY_KEYS: RedisError = RedisError::Abort(
@@ -56,9 +58,10 @@ const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
-/// Aborts a request whose `RedisExecutor` has the reason, in `inaccessible_key` or
-/// `store_error`.
+/// Aborts a request whose `RedisExecutor` has the reason, in `store_error`.
 const ABORT_WITH_STORED_REASON: RedisError = RedisError::Abort("");
+/// Ends a command that needs a page from another shard. No client sees this reason.
+const PAGE_MISSING: &str = "page missing";
 
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
@@ -82,8 +85,7 @@ enum RedisStatus {
     WatchedKeyChanged,
     RolledBack,
     /// Rolled back, because the request used a key that is in another shard or is locked by a
-    /// cross-shard transaction. The result's value is that key. The sender retries with that key
-    /// added to the keys that the request declares in advance.
+    /// cross-shard transaction. The result's value is a report (see `txn/discovery.rs`).
     KeyInaccessible,
 }
 
@@ -97,7 +99,10 @@ pub(super) struct RedisExecutor<'b, 'a> {
     revision: u64,
     messages: Vec<Vec<u8>>,
     command: &'b Command<'b>,
-    inaccessible_key: Option<Vec<u8>>,
+    /// Seeds random choices. A retry repeats the first execution's, so that it needs the same pages.
+    seed: u64,
+    discovery: Discovery,
+    imported_pages: ImportedPages,
     /// An error of this replica, such as a RocksDB error. It must not become the command's result,
     /// or replicas would diverge (safety rule 6 in docs/internals/safety-rules.md). The log entry
     /// is executed again, or the group stops applying its log.
@@ -128,7 +133,9 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             revision,
             messages: Vec::new(),
             command,
-            inaccessible_key: None,
+            seed: revision,
+            discovery: Discovery::default(),
+            imported_pages: ImportedPages::default(),
             store_error: None,
             has_flushed: false,
         }
@@ -138,6 +145,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
     /// `command.key` is any one key of the request, and is used for routing.
     /// `unix_time` is an upper bound of the Unix time at the record, or zero if none is known.
+    /// If the request takes effect, returns its pages of other shards, which the caller must commit.
     pub fn execute(
         mut self,
         sub_commands: &mut Commands<'_>,
@@ -145,23 +153,28 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         unix_time: u64,
         changes: &mut ChangeCapture<'_>,
         results: &mut ResultBuilder,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<ImportedPages>, StoreError> {
         let command = self.command;
-        let sub_commands = sub_commands.take(command.sub_command_count.into());
-        let watched: Vec<_> = sub_commands
-            .filter(|sub_command| sub_command.kind == kind::UNCHANGED)
-            .collect();
+        let declarations = sub_commands.clone().take(command.sub_command_count.into());
+        let mut watched = Vec::new();
+        for sub_command in sub_commands.take(command.sub_command_count.into()) {
+            match sub_command.kind {
+                kind::UNCHANGED => watched.push(sub_command),
+                _ if sub_command.number != 0 => self.seed = sub_command.number as u64,
+                _ => {}
+            }
+        }
         self.data
             .budget
             .begin_redis_request(results.has_refused_reply());
         if let Some(rejection) = self.data.budget.rejection() {
             results.push_outcome(rejection);
-            return Ok(());
+            return Ok(None);
         }
         let Some(scripts) = scripts.prepare(self.data, command)? else {
             let cost = self.data.budget.end_redis_request();
             results.push_outcome(postponed(-(cost as i64)));
-            return Ok(());
+            return Ok(None);
         };
         let first_write = self.data.overlay.writes().len();
         let savepoint = self.data.savepoint();
@@ -178,9 +191,16 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             resp3: command.flags & flag::RESP3 != 0,
         };
         let result = run_commands(request, command, &scripts, &watched);
-        self.store_error.map_or(Ok(()), Err)?;
+        self.store_error.take().map_or(Ok(()), Err)?;
         let cost = self.data.budget.end_redis_request();
         self.data.budget.charge_call(scripts.uncached_cost);
+        if self.discovery.must_retry() {
+            self.data.undo(savepoint);
+            self.push_report(declarations, results);
+            results.set_last_number(cost as i64);
+            return Ok(None);
+        }
+        let imported_pages = result.is_ok().then_some(self.imported_pages);
         let has_written = self.data.overlay.writes().len() > first_write;
         let is_reply_admitted = match &result {
             Ok((_, replies)) => results.admit_redis_reply(replies.len(), has_written),
@@ -189,7 +209,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         if !is_reply_admitted {
             self.data.undo(savepoint);
             results.push_outcome(postponed(cost as i64));
-            return Ok(());
+            return Ok(None);
         }
         let flags = if self.has_flushed && result.is_ok() {
             STATUS_FLUSHED
@@ -216,24 +236,37 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
                 self.data.undo(savepoint);
                 // A request that was limited by the earlier ones of its record may succeed later.
                 let rejection = self.data.budget.rejection();
-                let (status, bytes) = self
-                    .inaccessible_key
-                    .map_or((RedisStatus::RolledBack, reason.into()), |key| {
-                        (RedisStatus::KeyInaccessible, key)
-                    });
                 if rejection.is_some_and(|outcome| outcome.status == RETRY_LATER)
-                    || !results.admit_redis_reply(bytes.len(), /* has_written */ false)
+                    || !results.admit_redis_reply(reason.len(), /* has_written */ false)
                 {
                     results.push_outcome(postponed(cost as i64));
-                    return Ok(());
+                    return Ok(None);
                 }
-                (status, bytes)
+                (RedisStatus::RolledBack, reason.into())
             }
         };
         results.push_entry(Some((status as u64 | flags, &bytes)));
         // The node that received the request charges this work to its user.
         results.set_last_number(cost as i64);
-        Ok(())
+        Ok(imported_pages)
+    }
+
+    /// Tells the sender which keys and pages the rolled-back request needs.
+    fn push_report<'c>(
+        &self,
+        declarations: impl Iterator<Item = Command<'c>>,
+        results: &mut ResultBuilder,
+    ) {
+        let report = self.discovery.report(&self.imported_pages, declarations);
+        // The session must store the report, or a lost response would leave the outcome unknown.
+        if !results.admit_redis_reply(report.len(), /* has_written */ true) {
+            results.push_outcome(Outcome::rejected(RETRY_LATER));
+        } else if self.discovery.lacks_pages {
+            // This halts the run, so that the connection's later requests do not overtake it.
+            results.push_retry_with(&report);
+        } else {
+            results.push_entry(Some((RedisStatus::KeyInaccessible as u64, &report)));
+        }
     }
 
     fn with_data<T>(
@@ -246,22 +279,40 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         })
     }
 
-    fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
+    /// Records the use of a key. If it is missing, the request will be rolled back, and until then
+    /// runs as if the key had been absent.
+    fn use_key(&mut self, key: &[u8]) {
         if self.ownership.can_access(self.data, key) {
-            return Ok(());
+            if key != self.command.key {
+                self.discovery.add_used(key);
+            }
+        } else if self.discovery.add_missing(key) {
+            self.data.budget.charge(2 * key.len());
+            self.data.overlay.delete(key, self.revision);
         }
-        self.inaccessible_key = Some(key.to_vec());
-        Err(ABORT_WITH_STORED_REASON)
     }
 
-    /// Charges for an access to a page, which writes `bytes`.
-    fn page_slot(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<PageSlot> {
+    /// Charges for an access to a page, which writes `bytes`. Returns `None` if the page belongs to
+    /// another shard.
+    fn page_slot(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        bytes: &[u8],
+    ) -> RedisResult<Option<PageSlot>> {
         self.charge(PAGE_COST + 2 * key.len() + bytes.len())?;
         if !self.data.key_range.contains_client_key(key) {
-            self.require_accessible(key)?;
-            return Err(RedisError::Abort("CROSSSLOT"));
+            self.use_key(key);
+            return Ok(None);
         }
-        Ok(self.data.pages.slot(self.data.keyspace, key, number))
+        Ok(Some(self.data.pages.slot(self.data.keyspace, key, number)))
+    }
+
+    fn imported_page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]> {
+        let page = self.imported_pages.of(key).get(self.ownership, key, number);
+        self.discovery.lacks_pages |= page.is_none();
+        self.data.budget.charge(page.map_or(0, <[u8]>::len));
+        page.ok_or(RedisError::Abort(PAGE_MISSING))
     }
 
     /// Labels the last write with `event`, for Redis keyspace notifications.
@@ -301,8 +352,13 @@ fn run_commands(
         let argv: Vec<_> = list_items(argv).collect();
         let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
         let reply = match script {
-            Some(script) => script.run(&mut request, args, *name == b"evalsha_ro")?,
-            None => eraft_redis::run(&mut request, name, args)?,
+            Some(script) => script.run(&mut request, args, *name == b"evalsha_ro"),
+            None => eraft_redis::run(&mut request, name, args),
+        };
+        let reply = match reply {
+            // The request will be rolled back. Find out what its other commands need.
+            Err(PAGE_MISSING) => continue,
+            reply => reply?,
         };
         let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
@@ -362,7 +418,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
             return Ok(None);
         }
         self.readable.check(key)?;
-        self.require_accessible(key)?;
+        self.use_key(key);
         let current = self.with_data(|data| data.current(key))?;
         let entry = current.stored(self.data.overlay).map(|stored| Entry {
             value_type: stored.value_type,
@@ -392,7 +448,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
                 && !key_range.contains_client_key(prefix);
             // If the prefix itself belongs to another shard, report it, so that the request is
             // retried there.
-            self.inaccessible_key = is_in_other_shard.then(|| prefix.to_vec());
+            if is_in_other_shard {
+                self.discovery.add_missing(prefix);
+            }
             return Err(CROSS_SHARD_LISTING);
         }
         // A cross-shard transaction that has locked keys in the range may still create or delete
@@ -431,7 +489,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         event: Event,
     ) -> RedisResult<()> {
         self.writable.check(key)?;
-        self.require_accessible(key)?;
+        self.use_key(key);
         self.charge(KEY_COST + key.len() + value.len())?;
         self.data.overlay.put(key, self.revision, value);
         self.data
@@ -456,7 +514,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     /// Every access is charged, because only some replicas may have the page in their buffer. Most
     /// accesses search a part of a buffered page, so a byte counts as half.
     fn page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]> {
-        let slot = self.page_slot(key, number, &[])?;
+        let Some(slot) = self.page_slot(key, number, &[])? else {
+            return self.imported_page(key, number);
+        };
         self.with_data(|data| data.pages.load(slot, data.stored))?;
         let page = self.data.pages.bytes(slot).unwrap_or_default();
         self.data.budget.charge(page.len() / 2);
@@ -464,8 +524,10 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     }
 
     fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()> {
-        let slot = self.page_slot(key, number, bytes)?;
-        self.data.pages.replace(slot, bytes);
+        match self.page_slot(key, number, bytes)? {
+            Some(slot) => self.data.pages.replace(slot, bytes),
+            None => self.imported_pages.of(key).replace(number, bytes),
+        }
         Ok(())
     }
 
@@ -476,7 +538,12 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         range: Range<usize>,
         bytes: &[u8],
     ) -> RedisResult<()> {
-        let slot = self.page_slot(key, number, bytes)?;
+        let Some(slot) = self.page_slot(key, number, bytes)? else {
+            let pages = self.imported_pages.of(key);
+            return pages
+                .splice(number, range, bytes)
+                .ok_or(eraft_redis::MALFORMED);
+        };
         // Only a tree with a cycle can ask for an invalid range.
         self.data
             .pages
@@ -487,8 +554,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         Ok(())
     }
 
-    fn random_seed(&self) -> u64 {
-        self.revision.rotate_left(32) ^ self.data.budget.command_cost() as u64
+    fn random_seed(&mut self) -> u64 {
+        self.seed = self.seed.wrapping_add(1 << 40);
+        self.seed
     }
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {

@@ -177,6 +177,16 @@ impl ResultBuilder {
         self.push_entry_result(OK, /* flags */ 0, /* count */ 0, entry);
     }
 
+    /// Adds a `RETRY_LATER` result whose value tells the sender what to change.
+    pub fn push_retry_with(&mut self, value: &[u8]) {
+        self.push_entry_result(
+            RETRY_LATER,
+            /* flags */ 0,
+            /* count */ 0,
+            Some((0, value)),
+        );
+    }
+
     /// Sets the `number` of the last result, which is its last field.
     pub fn set_last_number(&mut self, number: i64) {
         if let Some(field) = self.results.last_chunk_mut() {

@@ -130,7 +130,7 @@ impl KeyAccess for SnapshotCollection<'_> {
         0
     }
 
-    fn random_seed(&self) -> u64 {
+    fn random_seed(&mut self) -> u64 {
         0
     }
 

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
-use super::payload::{LockId, StepResult, TxnPayload, decode_items};
+use super::payload::{ItemState, LockId, StepResult, TxnItem, TxnPayload, decode_items};
 use crate::command::Command;
 use crate::store::apply::cost::CostBudget;
 
@@ -38,6 +38,16 @@ pub(in crate::store) fn import(
         items,
         ..
     } = TxnPayload::decode(command.value)?;
+    let (mut keys, mut pages) = (Vec::new(), Vec::new());
+    for item in decode_items(items) {
+        match item.state {
+            ItemState::ReadPage => pages.push(item),
+            _ => item.encode_into(&mut keys),
+        }
+    }
+    if keys.is_empty() {
+        return import_pages(txn_locks, lock_id, term, &pages);
+    }
     let imported = &txn_locks.imported;
     let is_new = lock_id.coordinator() == group && !imported.contains_key(&lock_id);
     // Reject a lock that was requested under an earlier leader, whose transaction may have been
@@ -50,10 +60,23 @@ pub(in crate::store) fn import(
         return None;
     }
     // Commands may use the imported keys only in the current term. So the lock records it.
-    let lock = TxnLock::new(participant_time, term, items.to_vec())?;
+    let lock = TxnLock::new(participant_time, term, keys)?;
     Arc::make_mut(txn_locks)
         .imported
         .insert(lock_id, Arc::new(lock));
+    import_pages(txn_locks, lock_id, term, &pages)
+}
+
+/// Adds pages to the read set of a lock that commands may still use.
+fn import_pages(
+    txn_locks: &mut Arc<TxnLocks>,
+    lock_id: LockId,
+    term: u64,
+    pages: &[TxnItem<'_>],
+) -> StepResult {
+    let lock = Arc::make_mut(txn_locks).imported.get_mut(&lock_id);
+    let lock = Arc::make_mut(lock.filter(|lock| lock.term_or_next_chunk == term)?);
+    pages.iter().for_each(|page| lock.push_item(*page));
     EMPTY_SUCCESS
 }
 

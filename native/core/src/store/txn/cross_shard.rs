@@ -195,10 +195,6 @@ fn route_write(
     if data.key_range.contains_client_key(item.key) {
         return write_item(data, item);
     }
-    let (lock_id, ..) = txn_locks
-        .find_imported(item.key, term)
-        .expect("blocks_batch checked that the key is imported");
-    let lock = Arc::make_mut(txn_locks).imported.get_mut(&lock_id);
-    let lock = Arc::make_mut(lock.expect("just found"));
-    lock.push_write(item.rebase_expiry(data.clock.ttl_time(), lock.participant_time));
+    let lock = Arc::make_mut(txn_locks).imported_mut(item.key, term);
+    lock.push_item(item.rebase_expiry(data.clock.ttl_time(), lock.participant_time));
 }

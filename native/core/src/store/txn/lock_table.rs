@@ -18,13 +18,15 @@
 //! ```text
 //! key             | tag: prepared or imported | lock id | chunk u32 BE |
 //! chunk 0         | participant time u64 | term or next chunk u64 | items in key order |
-//! later chunks    | items of the write set |
+//! later chunks    | pages of the read set, or items of the write set |
 //! ```
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::payload::{ITEMS_BYTES_MAX, LockId, TxnItem, TxnPayload, are_valid_items, decode_items};
+use super::payload::{
+    ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, TxnPayload, are_valid_items, decode_items,
+};
 use crate::command::{BatchView, Command, kind};
 use crate::store::apply::results::{Outcome, RETRY_LATER, ResultBuilder};
 use crate::store::db::database::Database;
@@ -55,11 +57,14 @@ pub(super) struct TxnLock {
     /// Imported: the coordinator's Raft term at the import, which is the only term in which
     /// commands may use the keys. Zero once the lock is decided.
     pub(super) term_or_next_chunk: u64,
-    /// `chunks[0]` holds one item for each locked key. `chunks[1..]` is the write set, in order.
-    /// Each of its chunks fits in one `TxnPayload`.
+    /// `chunks[0]` holds one item for each locked key. The chunks with the read set's pages follow,
+    /// and then those of the write set, in order. Each fits in one `TxnPayload`.
     chunks: Vec<Arc<Vec<u8>>>,
     /// The chunk and offset of each key's latest item, in key order. Never empty.
     latest_items: Vec<(usize, usize)>,
+    /// The same for pages, by their key's index in `latest_items` and their number.
+    latest_pages: BTreeMap<(usize, u64), (usize, usize)>,
+    first_write_chunk: usize,
 }
 
 impl TxnLock {
@@ -79,6 +84,8 @@ impl TxnLock {
             term_or_next_chunk,
             chunks: vec![Arc::new(keys)],
             latest_items,
+            latest_pages: BTreeMap::new(),
+            first_write_chunk: 1,
         })
     }
 
@@ -88,7 +95,9 @@ impl TxnLock {
         items: impl Iterator<Item = TxnItem<'k>>,
     ) -> Option<TxnLock> {
         let mut bytes = Vec::new();
-        items.for_each(|item| item.without_contents().encode_into(&mut bytes));
+        items
+            .filter(|item| item.page_number().is_none())
+            .for_each(|item| item.without_contents().encode_into(&mut bytes));
         TxnLock::new(/* participant_time */ 0, term_or_next_chunk, bytes)
     }
 
@@ -105,6 +114,12 @@ impl TxnLock {
     pub(super) fn find(&self, key: &[u8]) -> Option<TxnItem<'_>> {
         let item = self.item(&self.latest_items[self.search(key).ok()?]);
         item.gap_end().is_none().then_some(item)
+    }
+
+    /// Returns the latest version of a page, if the read set or the write set has one.
+    pub(super) fn page(&self, key: &[u8], number: u64) -> Option<&[u8]> {
+        let location = self.latest_pages.get(&(self.search(key).ok()?, number))?;
+        Some(self.item(location).stored.bytes)
     }
 
     /// Starts at the item that covers `first`, or else at the next higher one.
@@ -149,20 +164,31 @@ impl TxnLock {
     }
 
     pub(super) fn write_set(&self) -> &[Arc<Vec<u8>>] {
-        &self.chunks[1..]
+        &self.chunks[self.first_write_chunk..]
     }
 
-    pub(super) fn push_write(&mut self, item: TxnItem<'_>) {
-        if self
-            .write_set()
+    /// Adds a write, or a page of the read set. Such a page is ignored after the first write,
+    /// because it could be outdated.
+    pub(super) fn push_item(&mut self, item: TxnItem<'_>) {
+        let is_read = item.state == ItemState::ReadPage;
+        let chunks = match is_read {
+            true if !self.write_set().is_empty() => return,
+            true => &self.chunks[1..],
+            false => self.write_set(),
+        };
+        if chunks
             .last()
             .is_none_or(|last| last.len() + item.encoded_len() > ITEMS_BYTES_MAX)
         {
             self.chunks.push(Arc::default());
+            self.first_write_chunk += usize::from(is_read);
         }
-        let (index, chunk) = (self.search(item.key), self.chunks.len() - 1);
-        if let Ok(index) = index {
-            self.latest_items[index] = (chunk, self.chunks[chunk].len());
+        let chunk = self.chunks.len() - 1;
+        let location = (chunk, self.chunks[chunk].len());
+        match (self.search(item.key), item.page_number()) {
+            (Ok(index), Some(number)) => _ = self.latest_pages.insert((index, number), location),
+            (Ok(index), None) => self.latest_items[index] = location,
+            (Err(_), _) => {}
         }
         item.encode_into(Arc::make_mut(&mut self.chunks[chunk]));
     }
@@ -261,6 +287,14 @@ impl TxnLocks {
             .iter()
             .filter(|(_, lock)| lock.term_or_next_chunk == term);
         usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
+    }
+
+    /// Returns the lock of a key that the current command has written.
+    pub(super) fn imported_mut(&mut self, key: &[u8], term: u64) -> &mut TxnLock {
+        let (lock_id, ..) = self
+            .find_imported(key, term)
+            .expect("blocks_batch checked that the key is imported");
+        Arc::make_mut(self.imported.get_mut(&lock_id).expect("just found"))
     }
 
     /// Visits the items, imported in `term`, that make up the range of a `COUNT_IS` condition
@@ -362,6 +396,10 @@ impl TxnLocks {
                     .map(u64::to_le_bytes)
                     .concat();
                 for (chunk, bytes) in lock.chunks.iter().enumerate() {
+                    let old = previous.get(lock_id).and_then(|old| old.chunks.get(chunk));
+                    if chunk > 0 && old.is_some_and(|old| Arc::ptr_eq(old, bytes)) {
+                        continue;
+                    }
                     // The row's value is the concatenation of the last two arguments.
                     batch.put(
                         &prefix,
@@ -504,7 +542,7 @@ fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
         );
     } else {
         let lock = Arc::make_mut(locks.get_mut(&LockId(lock_id))?);
-        decode_items(value).for_each(|item| lock.push_write(item));
+        decode_items(value).for_each(|item| lock.push_item(item));
     }
     Some(())
 }

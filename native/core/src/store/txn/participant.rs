@@ -9,10 +9,13 @@
 
 use std::sync::Arc;
 
+use eraft_redis::ValueType;
+
 use super::lock_table::{TXN_LOCKS_MAX, TxnLock, TxnLocks};
+use super::page_reader::PageReader;
 use super::payload::{
-    ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, Wanted, decode_items,
-    decode_lock_requests,
+    FETCH_TAG, ITEMS_BYTES_MAX, ItemState, LockId, StepResult, TxnItem, TxnPayload, Wanted,
+    decode_items, decode_lock_requests,
 };
 use crate::command::Command;
 use crate::command::limits::KEY_BYTES_MAX;
@@ -20,10 +23,31 @@ use crate::store::StoreError;
 use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{NEVER, data_prefix, timer_prefix};
+use crate::store::db::keys::{NEVER, data_prefix, page_key, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::shard::published::PublishedGroups;
+
+#[derive(Default)]
+struct ReadSet {
+    items: Vec<u8>,
+    /// The number of keys and gaps.
+    count: u32,
+    /// Set if the last key has more pages.
+    remaining_walks: Option<Vec<u8>>,
+}
+
+impl ReadSet {
+    fn encode(self, lock_id: LockId, data: &StagedData<'_>) -> Vec<u8> {
+        TxnPayload {
+            lock_id,
+            time_or_chunk_index: data.clock.ttl_time(),
+            item_or_chunk_count: self.count,
+            items: &self.items,
+        }
+        .encode_read_set(self.remaining_walks)
+    }
+}
 
 /// Locks the requested keys in order, and returns the read set. Stops at the first key that is
 /// in another shard, does not fit into the result, or exceeds the log entry's limit on work
@@ -37,44 +61,67 @@ pub(in crate::store) fn prepare(
     command: &Command<'_>,
     revision: u64,
 ) -> Result<StepResult, StoreError> {
+    if let [FETCH_TAG, request @ ..] = command.value {
+        return fetch(data, txn_locks, command.key, request);
+    }
     let lock_id = LockId::new(group, command.number as u32, revision);
-    let Some((read_set, count)) = read_requested(data, ranges, txn_locks, command.value)? else {
+    let Some(read_set) = read_requested(data, ranges, txn_locks, command.value)? else {
         return Ok(None);
     };
     // The coordinator keeps the values, so this lock needs only the keys. `resolve` later
     // applies the write set in chunks, starting with chunk 0.
-    let lock = TxnLock::from_items(/* term_or_next_chunk */ 0, decode_items(&read_set));
+    let lock = TxnLock::from_items(
+        /* term_or_next_chunk */ 0,
+        decode_items(&read_set.items),
+    );
     let Some(lock) = lock.filter(|_| txn_locks.prepared.len() < TXN_LOCKS_MAX) else {
         return Ok(None);
     };
     Arc::make_mut(txn_locks)
         .prepared
         .insert(lock_id, Arc::new(lock));
+    Ok(Some((revision, read_set.encode(lock_id, data))))
+}
+
+/// Returns more pages of `key`. Its lock must still exist, so that they match the header.
+fn fetch(
+    data: &mut StagedData<'_>,
+    txn_locks: &TxnLocks,
+    key: &[u8],
+    request: &[u8],
+) -> Result<StepResult, StoreError> {
+    let is_locked_by = |lock_id| {
+        let lock = txn_locks.prepared.get(&LockId(lock_id));
+        lock.is_some_and(|lock| lock.find(key).is_some())
+    };
+    let Some((&lock_id, walks)) = request
+        .split_first_chunk()
+        .filter(|(id, _)| is_locked_by(**id))
+    else {
+        return Ok(None);
+    };
+    let mut read_set = ReadSet::default();
+    read_set.remaining_walks =
+        PageReader::resume(key, walks).read_into(data, &mut read_set.items)?;
     Ok(Some((
-        revision,
-        TxnPayload {
-            lock_id,
-            time_or_chunk_index: data.clock.ttl_time(),
-            item_or_chunk_count: count,
-            items: &read_set,
-        }
-        .encode(),
+        /* no revision to report */ 0,
+        read_set.encode(LockId(lock_id), data),
     )))
 }
 
-/// Returns the encoded read set and its number of items, or `None` if it reaches a locked key.
+/// Returns `None` if it reaches a locked key.
 fn read_requested(
     data: &mut StagedData<'_>,
     ranges: &RangeScanner<'_>,
     txn_locks: &TxnLocks,
     requests: &[u8],
-) -> Result<Option<(Vec<u8>, u32)>, StoreError> {
+) -> Result<Option<ReadSet>, StoreError> {
     let key_range = data.key_range;
     let is_local = |item: &TxnItem<'_>| match item.gap_end() {
         Some(end) => key_range.covers(item.key, end),
         None => key_range.contains(item.key),
     };
-    let (mut read_set, mut count, mut bytes_max) = (Vec::new(), 0, ITEMS_BYTES_MAX);
+    let (mut read_set, mut bytes_max) = (ReadSet::default(), ITEMS_BYTES_MAX);
     for (request, wanted) in decode_lock_requests(requests).take_while(|(item, _)| is_local(item)) {
         if txn_locks.blocks_item(&request) {
             return Ok(None);
@@ -85,7 +132,7 @@ fn read_requested(
             // A range condition needs the answer, and the next prepare command has a new budget.
             Wanted::Existence if !data.budget.allows_existence_check() => break,
             Wanted::Existence => TxnItem::from_existence(request.key, data.exists(request.key)?),
-            Wanted::Value => {
+            Wanted::Value | Wanted::ValueAndPages { .. } => {
                 // If the key was written recently, `current` only points into `overlay`, the
                 // unwritten values, and `stored` fetches it from there.
                 current = data.read_and_charge(request.key)?;
@@ -105,13 +152,24 @@ fn read_requested(
         item.stored.expires_at = data.clock.deadline(item.stored.expires_at);
         // A gap that exceeds the budget by itself stays partly counted, since no retry could help.
         let is_over_budget = data.budget.rejection().is_some();
-        if read_set.len() + item.encoded_len() > bytes_max || (is_over_budget && count > 0) {
+        if read_set.items.len() + item.encoded_len() > bytes_max
+            || (is_over_budget && read_set.count > 0)
+        {
             break;
         }
-        item.encode_into(&mut read_set);
-        count += 1;
+        item.encode_into(&mut read_set.items);
+        read_set.count += 1;
+        if let Wanted::ValueAndPages { hint } = wanted
+            && item.stored.value_type != ValueType::String
+        {
+            let pages = PageReader::start(request.key, item.stored.bytes, hint);
+            read_set.remaining_walks = pages.read_into(data, &mut read_set.items)?;
+            if read_set.remaining_walks.is_some() {
+                break;
+            }
+        }
     }
-    Ok(Some((read_set, count)))
+    Ok(Some(read_set))
 }
 
 /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
@@ -175,7 +233,15 @@ pub(super) fn write_item(
     }: TxnItem<'_>,
 ) {
     match state {
-        ItemState::Unread | ItemState::Gap | ItemState::PartlyCountedGap => return,
+        ItemState::Unread | ItemState::Gap | ItemState::PartlyCountedGap | ItemState::ReadPage => {
+            return;
+        }
+        ItemState::WrittenPage => {
+            let slot = data
+                .pages
+                .slot(data.keyspace, key, /* number */ entry.expires_at);
+            return data.pages.replace(slot, entry.bytes);
+        }
         ItemState::Absent => data.overlay.delete(key, entry.revision),
         ItemState::Present | ItemState::Touched => {
             data.overlay.put(key, entry.revision, entry.bytes)
@@ -215,7 +281,7 @@ pub(in crate::store) fn resolve_txn_locks_offline(
             .get(lock_id)
             .map_or(&[][..], |lock| lock.write_set());
         let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
-        for TxnItem {
+        for item @ TxnItem {
             state,
             key,
             stored: entry,
@@ -223,6 +289,10 @@ pub(in crate::store) fn resolve_txn_locks_offline(
         } in
             write_set.filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
         {
+            if let Some(number) = item.page_number() {
+                batch.set_page(keyspace, &page_key(key, number), entry.bytes);
+                continue;
+            }
             match state {
                 ItemState::Absent => batch.delete(&data_prefix(keyspace), key),
                 _ => batch.put_value(&data_prefix(keyspace), key, entry),

@@ -15,8 +15,12 @@
 //!
 //! An item of a read set may instead be a *gap*, a locked range (see `range_condition.rs`). Its key
 //! is the first key, its value the exclusive end, and its revision the number of live keys.
+//!
+//! An item may also be a page of the collection at its key. Its expiry time is the page's number.
+//! If the pages of a read set's last key do not fit, `| FETCH_TAG | length u32 | request |` precedes
+//! the items. The coordinator removes that, and sends the request as a *fetch* (`page_reader.rs`).
 
-use eraft_redis::ValueType;
+use eraft_redis::{PAGE_BYTES_MAX, ValueType};
 
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::store::db::keys::{NEVER, split_u64};
@@ -25,7 +29,9 @@ use crate::store::shard::key_range::{is_before_end, key_after, key_before};
 
 const ITEM_HEADER_BYTES: usize = 24;
 /// The limit for the items of one payload. The largest possible item just fits.
-pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
+pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + PAGE_BYTES_MAX;
+/// Starts the value of a prepare command that is a fetch. A lock id and walks follow.
+pub(super) const FETCH_TAG: u8 = 0xff;
 
 /// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +69,9 @@ pub(super) enum ItemState {
     Gap,
     /// A gap whose count is a lower bound, because its scan stopped at a limit.
     PartlyCountedGap,
+    ReadPage,
+    /// An empty page is deleted.
+    WrittenPage,
 }
 
 #[derive(Clone, Copy)]
@@ -122,6 +131,23 @@ impl<'p> TxnItem<'p> {
         }
     }
 
+    pub(super) fn page(
+        state: ItemState,
+        key: &'p [u8],
+        number: u64,
+        bytes: &'p [u8],
+    ) -> TxnItem<'p> {
+        let mut item = TxnItem::key_only(key);
+        (item.state, item.stored.expires_at, item.stored.bytes) = (state, number, bytes);
+        item
+    }
+
+    /// Returns `None` if the item is a key or a gap.
+    pub(super) fn page_number(&self) -> Option<u64> {
+        matches!(self.state, ItemState::ReadPage | ItemState::WrittenPage)
+            .then_some(self.stored.expires_at)
+    }
+
     pub(super) fn gap(first: &'p [u8], end: &'p [u8]) -> TxnItem<'p> {
         let mut item = TxnItem::key_only(first);
         (item.state, item.stored.bytes) = (ItemState::PartlyCountedGap, end);
@@ -174,6 +200,7 @@ impl<'p> TxnItem<'p> {
         (1..=KEY_BYTES_MAX).contains(&self.key.len())
             && match self.gap_end() {
                 Some(end) => end.len() <= KEY_BYTES_MAX && is_before_end(self.key, end),
+                None if self.page_number().is_some() => self.stored.bytes.len() <= PAGE_BYTES_MAX,
                 None => self.stored.bytes.len() <= VALUE_BYTES_MAX,
             }
     }
@@ -226,6 +253,8 @@ impl<'p> TxnItem<'p> {
             ItemState::Touched,
             ItemState::Gap,
             ItemState::PartlyCountedGap,
+            ItemState::ReadPage,
+            ItemState::WrittenPage,
         ];
         let state = *states.get(usize::from(state_number & 0xf))?;
         let item = TxnItem {
@@ -264,7 +293,7 @@ pub(in crate::store) struct TxnPayload<'p> {
     pub(super) lock_id: LockId,
     /// In a read set, the participant's TTL time. In a write set, the index of this chunk.
     pub(super) time_or_chunk_index: u64,
-    /// In a read set, the number of items. In a write set, the number of chunks after this one.
+    /// In a read set, the number of keys and gaps. In a write set, the number of chunks after this one.
     pub(super) item_or_chunk_count: u32,
     pub(super) items: &'p [u8],
 }
@@ -280,6 +309,17 @@ impl<'p> TxnPayload<'p> {
             item_or_chunk_count: u32::from_le_bytes(count),
             items,
         })
+    }
+
+    /// Encodes a read set. `remaining_walks` is set if its last key has more pages.
+    pub(super) fn encode_read_set(self, remaining_walks: Option<Vec<u8>>) -> Vec<u8> {
+        let Some(walks) = remaining_walks else {
+            return self.encode();
+        };
+        let fetch = [&[FETCH_TAG][..], &self.lock_id.0, &walks].concat();
+        let length = (fetch.len() as u32).to_le_bytes();
+        let items = &[&[FETCH_TAG][..], &length, &fetch, self.items].concat();
+        TxnPayload { items, ..self }.encode()
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -299,6 +339,7 @@ pub(super) enum Wanted<'p> {
     Nothing,
     Existence,
     Value,
+    ValueAndPages { hint: &'p [u8] },
     Count { end: &'p [u8], count_max: u32 },
 }
 
@@ -306,7 +347,8 @@ pub(super) enum Wanted<'p> {
 /// malformed or out of order.
 ///
 /// ```text
-/// key  | wants u8 (bit 0: value, bit 1: existence) | length u16 | key |
+/// key  | wants u8 (bit 0: value, bit 1: existence, bit 3: pages) | length u16 | key |
+///      | with bit 3: length u32 | page hint |
 /// gap  | 4 u8 | length u16 | first key | length u16 | end | highest expected count u32 |
 /// ```
 pub(super) fn decode_lock_requests(
@@ -320,6 +362,11 @@ pub(super) fn decode_lock_requests(
             0 => (TxnItem::key_only(key), Wanted::Nothing, rest),
             1 | 3 => (TxnItem::key_only(key), Wanted::Value, rest),
             2 => (TxnItem::key_only(key), Wanted::Existence, rest),
+            9 | 11 => {
+                let (&length, rest) = rest.split_first_chunk()?;
+                let (hint, rest) = rest.split_at_checked(u32::from_le_bytes(length) as usize)?;
+                (TxnItem::key_only(key), Wanted::ValueAndPages { hint }, rest)
+            }
             4 => {
                 let (end, rest) = split_key(rest)?;
                 let (&count_max, rest) = rest.split_first_chunk()?;

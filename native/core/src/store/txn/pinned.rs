@@ -6,7 +6,7 @@
 
 use super::lock_table::TxnLocks;
 use super::payload::{ItemState, TxnPayload, decode_items};
-use crate::store::db::keys::{NEVER, Prefix, data_prefix, timer_prefix};
+use crate::store::db::keys::{NEVER, Prefix, data_prefix, page_key, page_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::read::rows::PendingRows;
 
@@ -23,6 +23,12 @@ pub(in crate::store) fn add_pending_rows(
     let lock = txn_locks.prepared.get(&payload.lock_id)?;
     // A split may have moved some of the lock's keys to another group.
     for item in decode_items(payload.items).filter(|item| lock.find(item.key).is_some()) {
+        if let Some(number) = item.page_number() {
+            let row_key = [&page_prefix(keyspace)[..], &page_key(item.key, number)].concat();
+            let page = item.stored.bytes;
+            rows.insert(row_key, (!page.is_empty()).then(|| page.to_vec()));
+            continue;
+        }
         let row_key = |prefix: Prefix| [&prefix[..], item.key].concat();
         let row = (item.state != ItemState::Absent).then(|| encode_row(item.stored));
         rows.insert(row_key(data_prefix(keyspace)), row);

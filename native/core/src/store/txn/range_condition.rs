@@ -70,6 +70,7 @@ fn count_imported(
             status = status.or(Some(RETRY_LATER));
         }
         count = count.saturating_add(match item.state {
+            ItemState::ReadPage | ItemState::WrittenPage => 0,
             ItemState::Unread | ItemState::Absent => u64::from(item.exists() == Some(true)),
             ItemState::Gap | ItemState::PartlyCountedGap => item.gap_count(),
             ItemState::Present | ItemState::Touched => {

@@ -1,0 +1,150 @@
+//! On a participant, copies the pages that a hint selects (see `page_hint.rs`) into a read set. If
+//! they exceed one payload, the remaining walks become the request for a *fetch*, a further prepare
+//! command that reads under the existing lock.
+
+use std::collections::BTreeSet;
+
+use eraft_redis::{child_pages, next_page, page_bytes, root_children};
+
+use super::page_hint::{HINT_WALKS_MAX, Walk, decode_walks, general_walks, walk};
+use super::payload::{ITEMS_BYTES_MAX, ItemState, TxnItem};
+use crate::store::StoreError;
+use crate::store::apply::staged_data::StagedData;
+
+/// The fixed cost of looking up a page, in addition to the lengths of its key and contents.
+const VISIT_COST: usize = 256;
+/// The limit on pending walks plus sent pages, so that a fetch request fits into a command.
+const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
+/// A whole collection replaces all other walks, so it must fit into the coordinator's read set.
+const WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+pub(super) struct PageReader<'k> {
+    key: &'k [u8],
+    /// The next walk is last.
+    pending: Vec<Walk>,
+    sent: BTreeSet<u64>,
+}
+
+impl<'k> PageReader<'k> {
+    pub fn start(key: &'k [u8], header: &[u8], hint: &[u8]) -> PageReader<'k> {
+        let (roots, mut pending) = (root_children(header), Vec::new());
+        for hinted in decode_walks(hint).chain(general_walks(0, 0)) {
+            let from_roots = |kind| {
+                roots
+                    .iter()
+                    .flat_map(move |children| walk_below(children, kind, hinted.leaf_bytes))
+            };
+            match hinted.kind {
+                _ if pending.len() > 2 * HINT_WALKS_MAX => break,
+                walk::EDGES => {
+                    pending.extend(from_roots(walk::FORWARD).chain(from_roots(walk::BACKWARD)))
+                }
+                walk::WHOLE
+                    if page_bytes(header) <= hinted.leaf_bytes.min(WHOLE_BYTES_MAX) as u64 =>
+                {
+                    pending = from_roots(walk::FORWARD).collect();
+                    break;
+                }
+                // A row with a higher number is garbage.
+                walk::SINGLE..=walk::BACKWARD if hinted.page < next_page(header) => {
+                    pending.push(hinted)
+                }
+                _ => {}
+            }
+        }
+        pending.reverse();
+        PageReader {
+            key,
+            pending,
+            sent: BTreeSet::new(),
+        }
+    }
+
+    /// Continues with the `state` that `read_into` returned.
+    pub fn resume(key: &'k [u8], state: &[u8]) -> PageReader<'k> {
+        let (sent, pending): (Vec<_>, _) =
+            decode_walks(state).partition(|next| next.kind == walk::SENT);
+        let sent = sent.iter().map(|sent| sent.page).collect();
+        PageReader { key, pending, sent }
+    }
+
+    /// Appends pages to `items`. Returns the state for a fetch if they do not all fit.
+    pub fn read_into(
+        mut self,
+        data: &mut StagedData<'_>,
+        items: &mut Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let (mut current, mut visits) = (Walk::new(walk::SINGLE, 0, 0), 0);
+        while let Some(next) = self.pending.pop() {
+            match next.kind {
+                walk::NEXT if current.leaf_bytes == 0 => continue,
+                walk::NEXT => current.page = next.page,
+                _ => current = next,
+            }
+            visits += 1;
+            if self.is_over_limit(visits) || data.budget.rejection().is_some() {
+                break;
+            }
+            let slot = data.pages.slot(data.keyspace, self.key, current.page);
+            data.pages.load(slot, data.stored)?;
+            let page = data.pages.bytes(slot).unwrap_or_default();
+            data.budget
+                .charge(VISIT_COST + 2 * self.key.len() + page.len());
+            data.budget.check_call_limit()?;
+            if !page.is_empty() && !self.sent.contains(&current.page) {
+                let item = TxnItem::page(ItemState::ReadPage, self.key, current.page, page);
+                if items.len() + item.encoded_len() > ITEMS_BYTES_MAX {
+                    self.pending.push(current);
+                    return Ok(Some(self.into_state()));
+                }
+                item.encode_into(items);
+                self.sent.insert(current.page);
+            }
+            self.descend(&mut current, page);
+        }
+        Ok(None)
+    }
+
+    fn descend(&mut self, current: &mut Walk, page: &[u8]) {
+        let children = child_pages(page)
+            .into_iter()
+            .map(|child| Walk::new(walk::NEXT, child, 0));
+        match current.kind {
+            _ if children.len() == 0 => {
+                current.leaf_bytes = current.leaf_bytes.saturating_sub(page.len())
+            }
+            walk::FORWARD => self.pending.extend(children.rev()),
+            walk::BACKWARD => self.pending.extend(children),
+            _ => {}
+        }
+    }
+
+    /// Walks may overlap, but the work must stay proportional to the read set, which is limited.
+    fn is_over_limit(&self, visits: usize) -> bool {
+        visits > 1024 + 8 * self.sent.len()
+            || self.pending.len() + self.sent.len() > STATE_WALKS_MAX
+    }
+
+    fn into_state(self) -> Vec<u8> {
+        let sent = self
+            .sent
+            .into_iter()
+            .map(|page| Walk::new(walk::SENT, page, 0));
+        sent.chain(self.pending).flat_map(Walk::encode).collect()
+    }
+}
+
+/// Returns one walk through the `children` of a root, which is in the header and has no page.
+fn walk_below(children: &[u64], kind: u8, leaf_bytes: usize) -> Vec<Walk> {
+    let mut walks: Vec<_> = children
+        .iter()
+        .map(|&page| Walk::new(walk::NEXT, page, leaf_bytes))
+        .collect();
+    if kind == walk::BACKWARD {
+        walks.reverse();
+    }
+    if let Some(first) = walks.first_mut() {
+        first.kind = kind;
+    }
+    walks
+}
