@@ -15,7 +15,7 @@ import { PUT_ALL_WINDOW } from '../../ts/client/put-all.js';
 import { eventually } from '../support/eventually.js';
 import { storeTest } from '../support/stores.js';
 import { Session } from './session.js';
-import { BINARY, positionIn, transferTest } from './transfer.js';
+import { BINARY, NO_COLLECTIONS, positionIn, transferTest } from './transfer.js';
 
 const lineOf = (key: string, value = 'v'): string => `${JSON.stringify({ key, value })}\n`;
 const entriesOf = (keys: string) => [...keys].map((key) => ({ key, value: 'é' }));
@@ -162,18 +162,21 @@ transferTest('the later entry of a key wins, even if the earlier batch has to pa
   });
   const kv = client.as('utf8', 'utf8');
   const batches = [Array(200).fill({ key: 'k', value: 'old' }), [{ key: 'k', value: 'new' }]];
-  await new Importer(kv).run(Readable.from(batches.map((entries) => ({ entries }))));
+  await new Importer(kv, NO_COLLECTIONS).run(Readable.from(batches.map((entries) => ({ entries }))));
   assert.equal(await kv.get('k'), 'new');
 });
 
 test('an import reads ahead by one window, and its position never passes a failed batch', async () => {
   const writes: { succeed(): void; fail(error: Error): void }[] = [];
-  const importer = new Importer({
-    putAll(entries) {
-      const count = [...(entries as Iterable<PutEntry>)].length;
-      return new Promise((resolve, fail) => writes.push({ succeed: () => resolve({ count }), fail }));
+  const importer = new Importer(
+    {
+      putAll(entries) {
+        const count = [...(entries as Iterable<PutEntry>)].length;
+        return new Promise((resolve, fail) => writes.push({ succeed: () => resolve({ count }), fail }));
+      },
     },
-  });
+    NO_COLLECTIONS,
+  );
   const entries = Array(PUT_ALL_WINDOW.entries / 4).fill({ key: 'k', value: 'v' });
   const finished = importer.run(Readable.from([...'abcdef'].map((position) => ({ entries, position }))));
   await nextTurn();

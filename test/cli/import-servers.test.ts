@@ -13,6 +13,7 @@ import { resolveSourceServer } from '../../ts/cli/transfer/source-server.js';
 import { issueNodeCert, writePemFiles } from '../support/certificates.js';
 import { eventually } from '../support/eventually.js';
 import { freePort } from '../support/ports.js';
+import { describeCollections, fillCollections } from './sample-collections.js';
 import { BINARY, positionIn, transferTest } from './transfer.js';
 
 const PASSWORD = 'hunter2/@';
@@ -102,10 +103,10 @@ transferTest(
     await redis.client.mset(Array.from({ length: 2_500 }, (_, i) => [`k${i}`, 'v']).flat());
     // Keys that SCAN returns last become unsupported, so that the import fails after its first page.
     const [hash = '', large = ''] = (await redis.client.scan(0, 'COUNT', 5_000))[1].slice(-2);
-    await redis.client.pipeline().del(hash).hset(hash, 'a', 'b').set(large, TOO_LARGE).exec();
+    await redis.client.pipeline().del(hash).hset(hash, 'a', TOO_LARGE).set(large, TOO_LARGE).exec();
     const failed = await run(['import', redis.url]);
     assert.equal(failed.code, EXIT.failure);
-    assert.match(failed.stderr, new RegExp(`"${hash}".*hash`));
+    assert.match(failed.stderr, new RegExp(`"(${hash}|${large})".*more than`));
 
     const resume = ['--resume', positionIn(failed.stderr), '--skip-unsupported', '--json'];
     await using other = await startRedis(dir);
@@ -113,6 +114,20 @@ transferTest(
     const { keys, skipped } = JSON.parse((await run(['import', redis.url, ...resume])).stdout);
     assert.ok(keys < 1_500);
     assert.deepEqual([skipped, (await dump()).length], [2, 2_498]);
+  },
+);
+
+transferTest(
+  'an import from Redis copies collections, and leaves nothing of a skipped one',
+  async ({ dir, run, store }) => {
+    await using redis = await startRedis(dir);
+    const call = (name: string, ...args: (string | number | Buffer)[]) => redis.client.call(name, args);
+    await fillCollections(call);
+    await call('rpush', 'skipped', 'first', TOO_LARGE);
+    const { stdout, stderr } = await run(['import', redis.url, '--skip-unsupported', '--json']);
+    assert.deepEqual(JSON.parse(stdout || '0'), { keys: 7, skipped: 1 }, stderr);
+    assert.deepEqual(await describeCollections(store.redis.bind(store)), await describeCollections(call));
+    assert.equal(await store.has('skipped'), false);
   },
 );
 

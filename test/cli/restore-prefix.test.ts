@@ -14,6 +14,7 @@ import { type KeyValue, Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
 import { eventually } from '../support/eventually.js';
 import { Session } from './session.js';
+import { NO_COLLECTIONS } from './transfer.js';
 
 const HOUR_MS = 3_600_000;
 const NONE = { created: 0, overwritten: 0, deleted: 0, unchanged: 0, kept: 0, locked: 0, conflicts: 0 };
@@ -118,7 +119,7 @@ function intercept(prefix: string, hook: () => unknown): KeyValue {
 test('a key that is written after it was compared is kept, and counted as a conflict', async () => {
   await kv.put('b/saved/key', 'old');
   const live = intercept('b/live/', () => kv.put('b/live/key', 'concurrent'));
-  const run = new RangeRestore(store.namespace('b/saved/'), live, MERGE);
+  const run = new RangeRestore(store.namespace('b/saved/'), live, NO_COLLECTIONS, MERGE);
   await run.run();
   assert.deepEqual(run.counts, { ...NONE, conflicts: 1 });
   assert.equal(await kv.get('b/live/key'), 'concurrent');
@@ -129,8 +130,8 @@ test('a restore that failed resumes without writing any key twice', async () => 
   await saved.putAll(Array.from({ length: 5_000 }, (_, n) => ({ key: Uint8Array.of(n >> 8, n), value: `${n}` })));
   let writes = 0;
   const failing = intercept('c/live/', () => assert.ok(++writes <= 4_990, 'interrupted'));
-  await assert.rejects(new RangeRestore(saved, failing, MERGE).run(), /interrupted/);
-  const resumed = new RangeRestore(saved, store.namespace('c/live/'), MERGE);
+  await assert.rejects(new RangeRestore(saved, failing, NO_COLLECTIONS, MERGE).run(), /interrupted/);
+  const resumed = new RangeRestore(saved, store.namespace('c/live/'), NO_COLLECTIONS, MERGE);
   await resumed.run();
   assert.deepEqual(resumed.counts, { ...NONE, created: 10, unchanged: 4_990 });
   await kv.deleteRange({ prefix: 'c/' });

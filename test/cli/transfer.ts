@@ -42,3 +42,6 @@ export function transferTest(
 ): void {
   storeTest(name, async (open, dir) => body(await createFixture(await open({ dir: `${dir}/data` }), dir)));
 }
+
+/** For tests that copy only strings. */
+export const NO_COLLECTIONS = { update: () => Promise.reject(new Error('unexpected collection')) };

@@ -125,6 +125,11 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   }
 
   /** @internal */
+  static redisCommandsOf(client: KeyValueClient): RedisCommands {
+    return client.#redis;
+  }
+
+  /** @internal */
   static extensionOf(client: KeyValueClient): ClientExtension {
     return client.#extension;
   }

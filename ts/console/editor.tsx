@@ -5,6 +5,7 @@ import type { JsonBytes } from '../base/bytes.js';
 import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js';
 import { escapeBytes, fromJsonBytes, isPlainText, preview, startsWith, toJsonBytes, unescapeBytes } from './bytes.js';
 import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
+import { Elements } from './elements.js';
 import { type Entry, formatExpiry } from './entries.js';
 import { formatJson } from './format-json.js';
 import { keysLink } from './route.js';
@@ -28,7 +29,7 @@ interface EditorProps {
 export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
   const value = entry?.value ?? '';
   const text = useMemo(() => (isPlainText(value) ? value : escapeBytes(value)), [value]);
-  const isEditable = text.length <= EDITABLE_LENGTH_MAX;
+  const isEditable = !entry?.collection && text.length <= EDITABLE_LENGTH_MAX;
   const [isDeleting, setDeleting] = useState(false);
   const { write, isBusy, failure, conflict, clearConflict, revision } = useConditionalWrite(entry, onClose);
   const submit = (form: FormData): void => {
@@ -65,6 +66,8 @@ export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
       {entry && <EntryDetails entry={entry} prefix={prefix} />}
       {isEditable ? (
         <ValueFields text={text} hasEscapes={!isPlainText(value)} focusValue={entry !== undefined} />
+      ) : entry?.collection ? (
+        <Elements storedKey={entry.key} />
       ) : (
         <p class="notice note">
           This value is too large to edit here. Use <code>eraft get</code> and <code>eraft put</code>.
@@ -126,10 +129,14 @@ function KeyViewer({
         <input class="data" readOnly value={escapeBytes(entry.key)} />
       </label>
       <EntryDetails entry={entry} prefix={prefix} />
-      <label>
-        Value
-        <textarea class="data" rows={7} readOnly value={truncated} />
-      </label>
+      {entry.collection ? (
+        <Elements storedKey={entry.key} />
+      ) : (
+        <label>
+          Value
+          <textarea class="data" rows={7} readOnly value={truncated} />
+        </label>
+      )}
       <div class="row">
         <span class="muted spacer">Revision {entry.revision}. You do not have permission to change this key.</span>
         <button type="submit">Close</button>

@@ -1,6 +1,7 @@
 // Lists and watches keys. The console keeps only a bounded amount of data, however large or busy the store is.
 import type { JsonBytes } from '../base/bytes.js';
 import { formatDuration } from '../base/format.js';
+import type { CollectionType } from '../proto/collection-type.js';
 import { errorMessage, HttpError, httpStatusOf, poll, readLines, request } from './api.js';
 import { encodeQueryBytes, fromJsonBytes, preview, unescapeBytes } from './bytes.js';
 
@@ -12,7 +13,9 @@ const UPDATE_INTERVAL_MS = 250;
 /** A key with its value. `revision` is the version number of the key's last write. */
 export interface Entry {
   readonly key: JsonBytes;
+  /** Empty for a collection. */
   readonly value: JsonBytes;
+  readonly collection?: CollectionType;
   readonly revision: number;
   /** When the key expires, by the browser's clock. Undefined if it has no TTL. */
   readonly expiresAtMs?: number | undefined;
@@ -60,7 +63,8 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
     const entry: (Entry & { ttlMs?: number }) | { error: HttpError['body'] } = JSON.parse(line);
     if ('error' in entry) throw new HttpError(503, entry.error);
     const expiresAtMs = entry.ttlMs === undefined ? undefined : Date.now() + entry.ttlMs;
-    entries.push({ ...entry, expiresAtMs, bytes: fromJsonBytes(entry.value).length });
+    const { value = '' } = entry;
+    entries.push({ ...entry, value, expiresAtMs, bytes: fromJsonBytes(value).length });
     chars += line.length;
   }
   return { entries, hasMore: false };
@@ -127,11 +131,11 @@ function prependChanges(batch: readonly Partial<Entry>[], previous: readonly Cha
   const lastSequence = (previous[0]?.sequence ?? 0) + keyChanges.length;
   const time = new Date().toLocaleTimeString();
   const latest = keyChanges.slice(-CHANGES_MAX).reverse();
-  const added = latest.map(({ key = '', value }, i) => ({
+  const added = latest.map(({ key = '', value, collection }, i) => ({
     sequence: lastSequence - i,
     time,
     key: preview(key),
-    value: value && preview(value),
+    value: collection ? `(${collection})` : value && preview(value),
   }));
   return [...added, ...previous].slice(0, CHANGES_MAX);
 }

@@ -228,9 +228,11 @@ function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Ent
                 {preview(entry.key)}
               </button>
             </th>
-            <td class="data muted">{preview(entry.value)}</td>
+            <td class="data muted">
+              {entry.collection ? <span class="badge">{entry.collection}</span> : preview(entry.value)}
+            </td>
             <td class={entry.expiresAtMs === undefined ? 'muted' : 'expiry'}>{formatExpiry(entry)}</td>
-            <td>{formatBytes(entry.bytes)}</td>
+            <td>{entry.collection ? '–' : formatBytes(entry.bytes)}</td>
             <td>{entry.revision}</td>
           </tr>
         ))}

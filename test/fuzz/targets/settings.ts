@@ -56,7 +56,10 @@ export const SETTINGS: Target = {
     isExpectedError: (error) => error instanceof UsageError,
   }),
   'import-line': decoder({
-    samples: ['{"key":"a","value":{"base64":"/w=="},"ttlMs":5}'],
+    samples: [
+      '{"key":"a","value":{"base64":"/w=="},"ttlMs":5}',
+      '{"key":"a","collection":"hash","elements":[["f","v"]]}',
+    ],
     decode: (text) => parseLine(textOf(text)),
     isExpectedError: (error) => error instanceof SyntaxError,
   }),

@@ -5,7 +5,7 @@ import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { KiB } from '../../base/limits.js';
-import type { KeyValue } from '../../client/key-value.js';
+import type { Client } from '../../client/client.js';
 import { ADVICE } from '../error-advice.js';
 import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
@@ -64,9 +64,10 @@ async function createSource(
 }
 
 /** Returns the number of imported keys. */
-async function load(kv: KeyValue, source: ImportSource, io: Io): Promise<number> {
+async function load(kv: Client, source: ImportSource, io: Io): Promise<number> {
   const { Importer } = await import('../transfer/importer.js');
-  const importer = new Importer(kv);
+  const { KeyValueClient } = await import('../../client/key-value-client.js');
+  const importer = new Importer(kv, KeyValueClient.redisCommandsOf(kv));
   const interrupt = (): void => importer.interrupt();
   for (const signal of stopSignals()) process.once(signal, interrupt);
   try {
@@ -119,7 +120,7 @@ export function addImportCommand(program: Command, io: Io, run: (action: Command
   addPrefixFlag(addClientFlags(command, TIMEOUT_MS))
     .option('--hex-key', 'parse the prefix as hexadecimal')
     .option('--resume <position>', 'continue at a position that an earlier import of the same source printed')
-    .option('--skip-unsupported', 'skip Redis types other than strings, and Redis or etcd entries that are too large')
+    .option('--skip-unsupported', 'skip the types of Redis modules, and Redis or etcd entries that are too large')
     .option(
       '--source-password-file <path>',
       'read the password of Redis or etcd from a file (or set ERAFT_SOURCE_PASSWORD)',

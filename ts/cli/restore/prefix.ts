@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { Bytes } from '../../base/bytes.js';
 import { formatCount } from '../../base/format.js';
 import type { KeyValue } from '../../client/key-value.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
 import { computeBootstrapId } from '../../kv/bootstrap-id.js';
 import {
   type ClientFlags,
@@ -81,11 +82,11 @@ function formatCounts({ locked, conflicts, ...counts }: RestoreCounts): string {
 
 async function copyKeys(
   saved: KeyValue,
-  cluster: KeyValue,
+  cluster: KeyValueClient,
   options: RangeRestoreOptions,
   io: Io,
 ): Promise<RestoreCounts> {
-  const restore = new RangeRestore(saved, cluster, options);
+  const restore = new RangeRestore(saved, cluster, KeyValueClient.redisCommandsOf(cluster), options);
   const { counts } = restore;
   try {
     await withStatusLine(io, () => `${options.dryRun ? 'dry run: ' : ''}${formatCounts(counts)}`, restore.run());
@@ -124,7 +125,7 @@ export function restoreIntoCluster(
       'the newest restore point may already contain the mistake, and restoring it would only undo the latest writes',
       'add --at with a time before the mistake; eraft backup list shows what can be restored',
     );
-  const restore = async (client: KeyValue): Promise<ExitCode> => {
+  const restore = async (client: KeyValueClient): Promise<ExitCode> => {
     // Report a missing permission or an invalid prefix before the download.
     await hasKeys(client, options.prefix).catch((error: unknown) => {
       throw explainForbiddenRange(error, flags);

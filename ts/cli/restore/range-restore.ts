@@ -7,7 +7,12 @@
 //          Acquiring a lock gives its key a new revision.
 // Tested:  test/cli/restore-prefix.test.ts
 import { type Bytes, compareBytes } from '../../base/bytes.js';
-import type { KeyValue } from '../../client/key-value.js';
+import { EraftError } from '../../base/errors.js';
+import { groupsOf } from '../../client/collections/elements.js';
+import { querySource } from '../../client/collections/query.js';
+import type { CollectionType, KeyValue } from '../../client/key-value.js';
+import { CONCURRENT_COLLECTIONS, type CollectionWriter } from '../transfer/collection-parts.js';
+import { contentDigest, copyCollection } from './collections.js';
 
 export interface RangeRestoreOptions {
   /** Empty selects all keys. */
@@ -32,6 +37,7 @@ interface Row {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly revision: number;
+  readonly collection: CollectionType | undefined;
   /** The expiry time on the clock `nowMs`. */
   readonly deadlineMs: number | undefined;
 }
@@ -63,9 +69,11 @@ export class RangeRestore {
   };
   readonly #backup: KeyValue;
   readonly #cluster: KeyValue;
+  readonly #collections: CollectionWriter;
   readonly #options: RangeRestoreOptions;
 
-  constructor(backup: KeyValue, cluster: KeyValue, options: RangeRestoreOptions) {
+  constructor(backup: KeyValue, cluster: KeyValue, collections: CollectionWriter, options: RangeRestoreOptions) {
+    this.#collections = collections;
     this.#backup = backup;
     this.#cluster = cluster;
     this.#options = options;
@@ -88,26 +96,40 @@ export class RangeRestore {
     const { prefix, nowMs } = this.#options;
     for await (const page of store.scan({ prefix, skipLocks: true }).pages()) {
       const readAtMs = nowMs();
-      for (const { key, value, revision, ttlMs } of page)
-        yield { key, value, revision, deadlineMs: ttlMs === undefined ? undefined : readAtMs + ttlMs };
+      for (const { key, value, revision, ttlMs, collection } of page)
+        yield { key, value, revision, collection, deadlineMs: ttlMs === undefined ? undefined : readAtMs + ttlMs };
     }
   }
 
   async #restoreBatch(batch: readonly Pair[]): Promise<void> {
+    await this.#restoreTogether(batch.filter(({ saved }) => saved?.collection === undefined));
+    const collections = batch.filter(({ saved }) => saved?.collection !== undefined);
+    for (const pairs of groupsOf(collections, CONCURRENT_COLLECTIONS)) await this.#restoreTogether(pairs);
+  }
+
+  async #restoreTogether(pairs: readonly Pair[]): Promise<void> {
     const refusedKeys: Uint8Array[] = [];
-    const apply = async (pair: Pair, outcome: keyof RestoreCounts): Promise<void> => {
-      if (await this.#write(pair)) this.counts[outcome]++;
-      else refusedKeys.push(pair.key);
-    };
-    const writes: Promise<void>[] = [];
-    for (const pair of batch) {
-      const outcome = plannedOutcome(pair, this.#options.replace);
-      if (outcome === 'unchanged' || outcome === 'kept') this.counts[outcome]++;
-      else writes.push(apply(pair, outcome));
-    }
+    const writes = pairs.map(async (pair) => {
+      try {
+        let outcome = plannedOutcome(pair, this.#options.replace);
+        if (outcome === 'unchanged' && !(await this.#hasSameElements(pair))) outcome = 'overwritten';
+        if (outcome === 'unchanged' || outcome === 'kept' || (await this.#write(pair))) this.counts[outcome]++;
+        else refusedKeys.push(pair.key);
+      } catch (error) {
+        if (!EraftError.is(error) || error.code !== 'ERAFT_CONFLICT') throw error;
+        refusedKeys.push(pair.key); // A collection changed or expired while it was read.
+      }
+    });
     // Wait for all writes, so that the counts are complete if one fails.
     for (const result of await Promise.allSettled(writes)) if (result.status === 'rejected') throw result.reason;
     for (const key of refusedKeys) this.counts[(await this.#isLock(key)) ? 'locked' : 'conflicts']++;
+  }
+
+  async #hasSameElements({ key, live }: Pair): Promise<boolean> {
+    if (live?.collection === undefined) return true;
+    const { collection, revision } = live;
+    const liveDigest = await contentDigest(querySource(this.#cluster, { key, collection, revision }));
+    return liveDigest === (await contentDigest(querySource(this.#backup, { key, collection })));
   }
 
   /** Makes the cluster's key equal to the backup's. Returns false if the key is not in the state that the scan showed. */
@@ -119,9 +141,12 @@ export class RangeRestore {
       const result = await this.#cluster.transact([{ delete: key }], { when: [condition] });
       return result.ok || result.failed[0]?.current === undefined; // A key that is already gone counts as deleted.
     }
-    const { value, deadlineMs } = saved;
-    const ttlMs = deadlineMs === undefined ? undefined : Math.max(1, Math.ceil(deadlineMs - this.#options.nowMs()));
-    return (await this.#cluster.compareAndSwap(condition, value, { ttlMs })).ok;
+    const { value, deadlineMs, collection } = saved;
+    const ttlMs = () =>
+      deadlineMs === undefined ? undefined : Math.max(1, Math.ceil(deadlineMs - this.#options.nowMs()));
+    if (collection === undefined) return (await this.#cluster.compareAndSwap(condition, value, { ttlMs: ttlMs() })).ok;
+    const source = querySource(this.#backup, { key, collection });
+    return await copyCollection(source, this.#collections, condition.revision, ttlMs);
   }
 
   async #isLock(key: Uint8Array): Promise<boolean> {
@@ -133,6 +158,7 @@ export class RangeRestore {
 function plannedOutcome({ saved, live }: Pair, replace: boolean): keyof RestoreCounts {
   if (saved === undefined) return replace ? 'deleted' : 'kept';
   if (live === undefined) return 'created';
+  if (saved.collection !== live.collection) return 'overwritten';
   const hasSameDeadline =
     saved.deadlineMs === undefined || live.deadlineMs === undefined
       ? saved.deadlineMs === live.deadlineMs

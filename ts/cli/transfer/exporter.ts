@@ -3,11 +3,14 @@ import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Bytes, toJsonBytes } from '../../base/bytes.js';
-import type { KeyValue, Snapshot } from '../../client/key-value.js';
+import { querySource } from '../../client/collections/query.js';
+import type { Entry, KeyValue, Snapshot } from '../../client/key-value.js';
 import { UsageError } from '../exit.js';
-import { FORMAT, formatEntry, formatMetadata, type Line, parseLine, readLines } from './json-lines.js';
+import { type CollectionPart, concatenate, readParts } from './collection-parts.js';
+import { FORMAT, formatEntry, formatMetadata, formatPart, type Line, parseLine, readLines } from './json-lines.js';
 
 const KEEP_ALIVE_INTERVAL_MS = 500;
+const CHUNK_CHARS = 256 * 1024;
 
 export class Exporter {
   keys = 0;
@@ -35,7 +38,7 @@ export class Exporter {
         ? formatMetadata({ format: FORMAT, exportedAt: now, cluster: this.#cluster, prefix: toJsonBytes(this.#prefix) })
         : formatMetadata({ resumedAt: now });
       for await (const page of snapshot.scan({ skipLocks: true }).pages()) {
-        yield page.map(formatEntry).join('');
+        yield* formatPage(snapshot, page);
         this.keys += page.length;
       }
       yield formatMetadata({ end: true, keys: this.keys, snapshots: this.snapshots });
@@ -73,6 +76,8 @@ export class Exporter {
           if (offset === 0) this.#assertSameExport(line, path);
           offset += Buffer.byteLength(text) + 1;
           if (offset > size || 'end' in line) return keptBytes;
+          // All parts of a collection must come from one snapshot.
+          if ('more' in line && line.more) continue;
           if ('key' in line) {
             this.keys++;
             this.snapshots = snapshots;
@@ -96,6 +101,30 @@ export class Exporter {
     if (!isDeepStrictEqual(line.prefix, toJsonBytes(this.#prefix)))
       throw cannotResume(path, `it is an export of the prefix ${JSON.stringify(line.prefix)}`);
   }
+}
+
+async function* formatPage(
+  snapshot: Pick<KeyValue, 'scan'>,
+  page: readonly Entry<Uint8Array, Uint8Array>[],
+): AsyncGenerator<string> {
+  const parts = concatenate(
+    page.flatMap(({ key, collection, ttlMs }) =>
+      collection ? readParts(querySource(snapshot, { key, collection }), ttlMs) : [],
+    ),
+  );
+  let text = '';
+  for (const entry of page) {
+    if (entry.collection === undefined) text += formatEntry(entry);
+    for (let hasParts = entry.collection !== undefined; hasParts; ) {
+      const part = (await parts.next()).value as CollectionPart;
+      hasParts = part.more;
+      text += formatPart(part);
+      if (text.length < CHUNK_CHARS) continue;
+      yield text;
+      text = '';
+    }
+  }
+  yield text;
 }
 
 function cannotResume(path: string, reason: string): UsageError {

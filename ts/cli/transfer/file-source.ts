@@ -6,7 +6,8 @@ import { EraftError } from '../../base/errors.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { integerArgument } from '../commands/client-options.js';
 import { invalidValue } from '../exit.js';
-import { parseLine, readLines } from './json-lines.js';
+import type { CollectionPart } from './collection-parts.js';
+import { type Line, parseLine, readLines } from './json-lines.js';
 import type { Batch, ImportSource, Selection } from './source.js';
 import { cannotResume, fingerprint } from './source-server.js';
 
@@ -22,6 +23,14 @@ export class FileSource implements ImportSource {
   #exportId = '';
   /** The number of entries since the header of an export. Undefined before a header and after a trailer. */
   #exportedKeys: number | undefined;
+  /** The previous line, if more parts of its collection must follow. */
+  #openPart: CollectionPart | undefined;
+  /** The line after the last complete key. Adding a part twice could duplicate elements, so an import resumes there. */
+  #resumableLine = 1;
+  #entries: PutEntry[] = [];
+  #parts: CollectionPart[] = [];
+  /** The keys of `#parts`. */
+  readonly #partKeys = new Set<string>();
 
   constructor(open: () => Readable, { prefix, resume = '1' }: Selection, warn: (message: string) => void) {
     this.#open = open;
@@ -33,20 +42,23 @@ export class FileSource implements ImportSource {
 
   async *read(): AsyncGenerator<Batch> {
     this.#input = this.#open();
-    let entries: PutEntry[] = [];
     try {
       for await (const lines of readLines(this.#input)) {
         for (const text of lines) {
           const entry = this.#parse(text);
-          if (entry !== undefined && this.#isSelected(entry)) entries.push(entry);
+          if (entry !== undefined && this.#isSelected(entry)) {
+            // The later line must win, but a batch writes its parts last.
+            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyId(entry))) yield this.#takeBatch();
+            this.#add(entry);
+          }
+          if (this.#openPart === undefined) this.#resumableLine = this.#nextLine + 1;
           if (++this.#nextLine === this.#firstLine) this.#assertSameExport();
         }
-        yield this.#batchOf(entries);
-        entries = [];
+        yield this.#takeBatch();
       }
     } catch (error) {
       if (!(error instanceof SyntaxError)) throw error;
-      yield this.#batchOf(entries);
+      yield this.#takeBatch();
       throw invalidInput(
         `line ${this.#nextLine} is invalid: ${error.message}`,
         'correct the line. If it is the last one, check whether the input was truncated',
@@ -59,32 +71,50 @@ export class FileSource implements ImportSource {
     this.#input?.destroy();
   }
 
-  #batchOf(entries: PutEntry[]): Batch {
-    return { entries, position: this.#nextLine < this.#firstLine ? this.#resume : this.#position() };
+  #add(entry: PutEntry | CollectionPart): void {
+    if ('value' in entry) this.#entries.push(entry);
+    else {
+      this.#parts.push(entry);
+      this.#partKeys.add(keyId(entry));
+    }
+  }
+
+  #takeBatch(): Batch {
+    const [entries, parts] = [this.#entries, this.#parts];
+    [this.#entries, this.#parts] = [[], []];
+    this.#partKeys.clear();
+    return { entries, parts, position: this.#nextLine < this.#firstLine ? this.#resume : this.#position() };
   }
 
   #position(): string {
-    return `${this.#exportId}${this.#nextLine}`;
+    return `${this.#exportId}${this.#resumableLine}`;
   }
 
   /** A plain line number is accepted for any input. */
   #assertSameExport(): void {
+    if (this.#openPart !== undefined)
+      throw invalidValue(
+        '--resume',
+        this.#firstLine,
+        `that line continues a collection; resume at line ${this.#resumableLine}`,
+      );
     if (this.#resume.includes('.') && this.#resume !== this.#position())
       throw cannotResume('it belongs to another export or prefix, so keys could be left out');
   }
 
-  #isSelected({ key }: PutEntry): boolean {
+  #isSelected({ key }: Pick<PutEntry, 'key'>): boolean {
     if (this.#nextLine < this.#firstLine) return false;
     return this.#prefix.length === 0 || this.#prefix.equals(Buffer.from(key).subarray(0, this.#prefix.length));
   }
 
   /** Lines before the resume position are parsed too, so that a resumed import still detects truncation. */
-  #parse(text: string): PutEntry | undefined {
+  #parse(text: string): PutEntry | CollectionPart | undefined {
     const json = text.trim(); // also removes a byte order mark
     if (json === '') return undefined;
     const line = parseLine(json);
+    this.#trackParts(line);
     if ('key' in line) {
-      if (this.#exportedKeys !== undefined) this.#exportedKeys++;
+      if (this.#exportedKeys !== undefined && this.#openPart === undefined) this.#exportedKeys++;
       return line;
     }
     if ('format' in line) {
@@ -103,15 +133,29 @@ export class FileSource implements ImportSource {
     return undefined;
   }
 
+  #trackParts(line: Line): void {
+    const [open, next] = [this.#openPart, 'part' in line && 'key' in line ? line : undefined];
+    const isExpected =
+      open === undefined
+        ? !next?.part
+        : next?.part === open.part + 1 && next.collection === open.collection && keyId(next) === keyId(open);
+    if (!isExpected) throw new SyntaxError('a part of a collection is missing before it');
+    this.#openPart = next?.more ? next : undefined;
+  }
+
   #assertComplete(): void {
     const lineCount = this.#nextLine - 1;
     // In a pipeline, an export that fails to start writes nothing.
     if (lineCount === 0) throw invalidInput('the input is empty', 'check the program that wrote it');
-    if (this.#exportedKeys !== undefined)
+    if (this.#exportedKeys !== undefined || this.#openPart !== undefined)
       throw invalidInput(`the export is truncated after line ${lineCount}`, 'get a complete copy of the export');
     if (this.#firstLine > this.#nextLine)
       throw invalidValue('--resume', this.#firstLine, `the input ends at line ${lineCount}`);
   }
+}
+
+function keyId({ key }: Pick<PutEntry, 'key'>): string {
+  return Buffer.from(key).toString('latin1');
 }
 
 function invalidInput(message: string, advice: string): EraftError {

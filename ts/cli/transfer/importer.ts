@@ -4,6 +4,7 @@ import { EraftError } from '../../base/errors.js';
 import { onAbort } from '../../client/abort.js';
 import type { KeyValue, PutEntry } from '../../client/key-value.js';
 import { PUT_ALL_WINDOW } from '../../client/put-all.js';
+import { type CollectionPart, type CollectionWriter, writePart } from './collection-parts.js';
 import type { Batch } from './source.js';
 
 export class Importer {
@@ -12,6 +13,7 @@ export class Importer {
   /** A position before which all entries are stored. */
   position: string | undefined;
   readonly #kv: Pick<KeyValue, 'putAll'>;
+  readonly #collections: CollectionWriter;
   readonly #stop = new AbortController();
   /** Resolves when all batches so far have settled, with true if all of them are stored. */
   #allStored = Promise.resolve(true);
@@ -19,7 +21,8 @@ export class Importer {
   #pendingBytes = 0;
   #onSettled: (() => void) | undefined;
 
-  constructor(kv: Pick<KeyValue, 'putAll'>) {
+  constructor(kv: Pick<KeyValue, 'putAll'>, collections: CollectionWriter) {
+    this.#collections = collections;
     this.#kv = kv;
   }
 
@@ -41,13 +44,25 @@ export class Importer {
   async #read(batches: AsyncIterable<Batch>): Promise<void> {
     for await (const batch of batches) {
       if (this.#stop.signal.aborted) return;
+      const { entries, parts = [], position } = batch;
       // A batch starts only after the previous one is submitted, so the later of two entries with the same key wins.
-      await new Promise<void>((onSubmitted) => this.#write(batch, onSubmitted));
+      await new Promise<void>((onSubmitted) =>
+        this.#write(parts.length > 0 ? { entries, position: undefined } : batch, onSubmitted),
+      );
+      if (parts.length > 0) await this.#writeParts(parts, position);
       while (this.#pendingEntries >= PUT_ALL_WINDOW.entries || this.#pendingBytes >= PUT_ALL_WINDOW.bytes)
         await new Promise<void>((resolve) => {
           this.#onSettled = resolve;
         });
     }
+  }
+
+  /** Redis requests are not ordered with puts, so these run while no put is in flight. */
+  async #writeParts(parts: readonly CollectionPart[], position: string | undefined): Promise<void> {
+    if (!(await this.#allStored)) return;
+    await Promise.all(parts.map((part) => writePart(this.#collections, part)));
+    this.keys += parts.filter(({ more }) => !more).length;
+    this.position = position ?? this.position;
   }
 
   #write({ entries, position }: Batch, onSubmitted: () => void): void {

@@ -3,11 +3,14 @@ import { isUtf8 } from 'node:buffer';
 import { type Bytes, isWellFormed, type JsonBytes, toJsonBytes } from '../../base/bytes.js';
 import { LIMITS, MiB } from '../../base/limits.js';
 import type { PutEntry } from '../../client/key-value.js';
+import { COLLECTION_TYPES, isCollectionType } from '../../proto/collection-type.js';
+import { type CollectionPart, findElementProblem, PART_ELEMENTS_MAX } from './collection-parts.js';
 
 export const FORMAT = 'eraft-export-1';
 /** Enough for the largest entry, even if each of its bytes is escaped as six characters. */
 const LINE_BYTES_MAX = 8 * MiB;
 const NEWLINE = 0x0a;
+const PART_FIELDS = ['key', 'collection', 'part', 'more', 'elements', 'ttlMs'];
 
 export interface Header {
   readonly format: typeof FORMAT;
@@ -27,7 +30,7 @@ export interface Trailer {
   readonly snapshots: number;
 }
 
-export type Line = PutEntry | Header | ResumeMarker | Trailer;
+export type Line = PutEntry | CollectionPart | Header | ResumeMarker | Trailer;
 
 export function formatMetadata(line: Header | ResumeMarker | Trailer): string {
   return `${JSON.stringify(line)}\n`;
@@ -35,6 +38,12 @@ export function formatMetadata(line: Header | ResumeMarker | Trailer): string {
 
 export function formatEntry({ key, value, ttlMs }: PutEntry<Uint8Array, Uint8Array>): string {
   return `${JSON.stringify({ key: toJsonBytes(key), value: toJsonBytes(value), ttlMs })}\n`;
+}
+
+export function formatPart({ key, collection, part, more, elements, ttlMs }: CollectionPart): string {
+  const toJson = (word: Bytes) => (typeof word === 'string' ? word : toJsonBytes(word));
+  const head = { key: toJson(key), collection, part: part || undefined, more: more || undefined };
+  return `${JSON.stringify({ ...head, elements: elements.map((element) => element.map(toJson)), ttlMs })}\n`;
 }
 
 /**
@@ -77,7 +86,7 @@ export function parseLine(text: string): Line {
     throw new SyntaxError('it is not valid JSON');
   }
   if (typeof line !== 'object' || line === null) throw new SyntaxError('it is not a JSON object');
-  if ('key' in line) return parseEntry(line);
+  if ('key' in line) return 'collection' in line ? parsePart(line) : parseEntry(line);
   if (line.format === FORMAT || line.end === true || typeof line.resumedAt === 'string') return line as unknown as Line;
   throw new SyntaxError('format' in line ? `this version reads only the format ${FORMAT}` : 'it has no "key"');
 }
@@ -95,6 +104,30 @@ function parseEntry(line: Record<string, unknown>): PutEntry {
   const problem = findSizeProblem(Buffer.byteLength(key), Buffer.byteLength(value));
   if (problem !== undefined) throw new SyntaxError(`it has ${problem}`);
   return { key, value, ttlMs };
+}
+
+function parsePart(line: Record<string, unknown>): CollectionPart {
+  const { collection, part = 0, more = false, elements } = line;
+  if (!isCollectionType(collection))
+    throw new SyntaxError(`"collection" must be one of ${COLLECTION_TYPES.join(', ')}`);
+  if (
+    !Array.isArray(elements) ||
+    elements.length === 0 ||
+    elements.length > PART_ELEMENTS_MAX ||
+    !elements.every(Array.isArray)
+  )
+    throw new SyntaxError(`"elements" must be a list of 1 to ${PART_ELEMENTS_MAX} lists, as eraft export writes it`);
+  if (Object.keys(line).some((name) => !PART_FIELDS.includes(name)))
+    throw new SyntaxError(`a collection may have only the fields ${PART_FIELDS.join(', ')}`);
+  if (typeof part !== 'number' || typeof more !== 'boolean')
+    throw new SyntaxError('"part" must be a number, and "more" a boolean');
+  const { key, ttlMs } = parseEntry({ key: line.key, value: '', ttlMs: line.ttlMs });
+  if (more && ttlMs !== undefined) throw new SyntaxError('only the last part of a collection may have "ttlMs"');
+  const parseElement = (words: unknown[]) => words.map((word) => parseBytes(word, 'elements[][]'));
+  const parsed = { key, collection, part, more, ttlMs, elements: elements.map(parseElement) };
+  const problem = findElementProblem(parsed);
+  if (problem !== undefined) throw new SyntaxError(`it has ${problem}`);
+  return parsed;
 }
 
 function parseBytes(json: unknown, name: string): Bytes {

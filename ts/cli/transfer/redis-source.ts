@@ -1,16 +1,23 @@
-// Reads the strings of one Redis database with SCAN. A position is a SCAN cursor, which is valid only for one run of the
+// Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only for one run of the
 // server, because each run seeds its hash tables differently.
 import { isIP } from 'node:net';
 import { Redis } from 'ioredis';
 import { MiB } from '../../base/limits.js';
+import { type CollectionSource, elementBytes } from '../../client/collections/elements.js';
 import type { PutEntry } from '../../client/key-value.js';
+import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
 import { UsageError } from '../exit.js';
+import { type CollectionPart, concatenate, findElementProblem, readParts } from './collection-parts.js';
 import { findSizeProblem } from './json-lines.js';
 import type { Batch, ImportSource, OnUnsupported, Selection } from './source.js';
 import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
 
 const SCAN_COUNT = 1_000;
 const BATCH_BYTES_MAX = 4 * MiB;
+/** The approximate memory of an empty Buffer. */
+const WORD_OVERHEAD_BYTES = 100;
+/** The reply of PTTL for a key without a TTL. */
+const PERMANENT = -1;
 
 export class RedisSource implements ImportSource {
   readonly #server: SourceServer;
@@ -85,18 +92,50 @@ export class RedisSource implements ImportSource {
       yield { entries: [], position: scanId && `${scanId}.${cursor}` };
       const reply = await this.#redis.callBuffer('SCAN', cursor, 'MATCH', pattern, 'COUNT', SCAN_COUNT);
       const [next, keys] = reply as [Buffer, Buffer[]];
-      for (const group of await this.#groupBySize(keys))
+      const types = await this.#queryEach<string>('type', keys);
+      for (const group of await this.#groupBySize(keys, types))
         yield { entries: await this.#fetch(group), position: undefined };
+      yield* this.#readCollections(keys, types);
       cursor = next.toString();
     } while (cursor !== '0');
   }
 
-  /** Divides the supported keys into groups whose values fit into one batch. */
-  async #groupBySize(keys: Buffer[]): Promise<Buffer[][]> {
-    const types = await this.#queryEach<string>('type', keys);
+  async *#readCollections(keys: Buffer[], types: string[]): AsyncGenerator<Batch> {
+    const readers = types.flatMap((type, i) =>
+      isCollectionType(type) ? this.#readCollection(keys[i] as Buffer, type) : [],
+    );
+    let [parts, bytes] = [[] as CollectionPart[], 0];
+    for await (const part of concatenate(readers)) {
+      parts.push(part);
+      for (const element of part.elements) bytes += elementBytes(element) + WORD_OVERHEAD_BYTES * element.length;
+      if (bytes < BATCH_BYTES_MAX) continue;
+      yield { entries: [], parts, position: undefined };
+      [parts, bytes] = [[], 0];
+    }
+    yield { entries: [], parts, position: undefined };
+  }
+
+  async *#readCollection(key: Buffer, collection: CollectionType): AsyncGenerator<CollectionPart, void> {
+    const call: CollectionSource['call'] = (name, ...args) => this.#redis.callBuffer(name, args as Buffer[]);
+    for await (const part of readParts({ key, collection, call, nowMs: Date.now })) {
+      const problem = findSizeProblem(key.length, 0) ?? findElementProblem(part);
+      if (problem !== undefined) this.#onUnsupported(key, problem);
+      const ttlMs = part.more ? PERMANENT : await this.#redis.pttl(key);
+      if (problem !== undefined || (ttlMs <= 0 && ttlMs !== PERMANENT)) {
+        // The key is skipped or has expired. An empty first part deletes the earlier parts.
+        if (part.part > 0) yield { key, collection, part: 0, more: true, elements: [] };
+        return;
+      }
+      yield ttlMs === PERMANENT ? part : { ...part, ttlMs: Math.min(ttlMs, Number.MAX_SAFE_INTEGER) };
+    }
+  }
+
+  /** Divides the supported strings into groups whose values fit into one batch. */
+  async #groupBySize(keys: Buffer[], types: string[]): Promise<Buffer[][]> {
     const strings = keys.filter((key, i) => {
       // The type is `none` if the key was deleted after SCAN returned it.
-      if (types[i] !== 'string' && types[i] !== 'none') this.#onUnsupported(key, `the Redis type ${types[i]}`);
+      if (types[i] !== 'string' && types[i] !== 'none' && !isCollectionType(types[i]))
+        this.#onUnsupported(key, `the Redis type ${types[i]}`);
       return types[i] === 'string';
     });
     const lengths = await this.#queryEach<number>('strlen', strings);
@@ -130,9 +169,8 @@ export class RedisSource implements ImportSource {
     const [values, ...ttls] = unwrapReplies(await transaction.exec()) as [(Buffer | null)[], ...number[]];
     return keys.flatMap((key, i) => {
       const [value, ttlMs = 0] = [values[i], ttls[i]];
-      // PTTL is -1 for a permanent key.
-      if (!value || (ttlMs <= 0 && ttlMs !== -1)) return [];
-      return { key, value, ttlMs: ttlMs === -1 ? undefined : Math.min(ttlMs, Number.MAX_SAFE_INTEGER) };
+      if (!value || (ttlMs <= 0 && ttlMs !== PERMANENT)) return [];
+      return { key, value, ttlMs: ttlMs === PERMANENT ? undefined : Math.min(ttlMs, Number.MAX_SAFE_INTEGER) };
     });
   }
 }

@@ -1,8 +1,11 @@
 // The interface between `eraft import` and the files and servers that it reads.
 import type { PutEntry } from '../../client/key-value.js';
+import type { CollectionPart } from './collection-parts.js';
 
 export interface Batch {
   readonly entries: readonly PutEntry[];
+  /** They are written after the entries. */
+  readonly parts?: readonly CollectionPart[];
   /** The value of `--resume` that continues after this batch. Undefined if the source cannot continue there. */
   readonly position: string | undefined;
 }

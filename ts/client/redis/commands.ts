@@ -1,10 +1,11 @@
 // The `redis` method of a client: turns words into a request, and its RESP2 reply into a value or an error.
-import { assertBytes, copyBytes, fromLatin1 } from '../../base/bytes.js';
+import { assertBytes, copyBytes, fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { EraftError, type Outcome } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, aclScopeOf } from '../../proto/redis-request.js';
 import type { Users } from '../admin/users.js';
-import type { RedisOptions, RedisReply } from '../key-value.js';
+import type { RedisOptions, RedisReply, RedisWord } from '../key-value.js';
 import {
   assertOptionsObject,
   CALL_OPTION_NAMES,
@@ -15,7 +16,7 @@ import {
 } from '../options.js';
 import type { Args, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';
-import { RedisError } from './result.js';
+import { RedisError, type RedisResult } from './result.js';
 import { EVAL } from './scripts.js';
 import type { RequestSequence } from './sequence.js';
 
@@ -44,17 +45,38 @@ export class RedisCommands {
     const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
     const { args, keys } = parseCommand(words.map(encodeWord));
     const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
-    const [reply = ''] = await this.#execute(request, /* mayRefreshScope */ true);
+    const [reply = ''] = (await this.#execute(request, /* mayRefreshScope */ true)).replies;
     const value = decodeReply(fromLatin1(reply), asBytes);
     if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
     return value;
   }
 
-  async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<string[]> {
+  /**
+   * Executes commands on one key as MULTI does, unless the key has changed since `stamp` was returned.
+   *
+   * @returns The key's new WATCH stamp, which starts with its revision as a u64. Undefined if the key had changed.
+   */
+  async update(key: Buffer, commands: readonly (readonly RedisWord[])[], stamp?: Buffer): Promise<Buffer | undefined> {
+    const request: RedisRequest = {
+      commands: [...commands, ['watch', key]].map((words) => words.map(encodeWord)),
+      keys: [key],
+      resp3: false,
+      sequence: this.#sequence,
+      ...(stamp && { watched: [[toLatin1(key), toLatin1(stamp)]], ifUnchanged: true }),
+    };
+    const { result, replies } = await this.#execute(request, /* mayRefreshScope */ true);
+    if (result.hasWatchedKeyChanged) return undefined;
+    const error = replies.find((reply) => reply.startsWith('-'));
+    if (error !== undefined) throw toEraftError(`cannot write ${formatKey(key)}: ${error.slice(1).trim()}`, 'unknown');
+    return Buffer.from(decodeReply(fromLatin1(replies.at(-1) ?? ''), /* asBytes */ true) as Uint8Array);
+  }
+
+  async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<{ result: RedisResult; replies: string[] }> {
     this.#aclScope ??= this.#fetchAclScope(request);
     const aclScope = this.#aclScope;
     try {
-      return (await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0)).replies();
+      const result = await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0);
+      return { result, replies: result.replies() };
     } catch (error) {
       if (error instanceof RedisError) throw toEraftError(error.message, 'not-applied');
       if (!mayRefreshScope || !EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;
@@ -76,7 +98,7 @@ export class RedisCommands {
 }
 
 /** Copies the word, because a request is encoded again for each attempt. */
-function encodeWord(word: unknown): Buffer {
+export function encodeWord(word: unknown): Buffer {
   if (typeof word === 'number' || typeof word === 'bigint') return Buffer.from(String(word).replace('Infinity', 'inf'));
   assertBytes(word, 'each word of a Redis command that is not a number');
   return Buffer.from(word);
@@ -109,7 +131,7 @@ function toEraftError(message: string, outcome: Outcome): EraftError {
   return new EraftError(prefix === 'TRYAGAIN' ? 'ERAFT_OVERLOADED' : 'ERAFT_REDIS', message, { outcome });
 }
 
-function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
+export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
   let offset = 0;
   const next = (): RedisReply => {
     const lineEnd = reply.indexOf('\r', offset);

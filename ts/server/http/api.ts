@@ -19,6 +19,7 @@ import { DrainCounter } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
 import { audited } from './audit.js';
+import { getCollection } from './collection.js';
 import { ConsoleFiles } from './console-files.js';
 import { backupStatus, changeBackup } from './continuous-backup.js';
 import { deleteRange } from './delete-range.js';
@@ -316,6 +317,7 @@ export function buildRoutes({
     ['/v1/whoami', route({ GET: 'whoami' })],
     ['/v1/scan', route({ GET: 'scan' }, downloads)],
     ['/v1/scan/page', route({ GET: 'scanPage' }, downloads)],
+    ['/v1/collection', route({ GET: 'getCollection' }, downloads)],
     ['/v1/get', route({ POST: 'getMany' }, requests, httpBodyBytesMax)],
     ['/v1/range', route({ DELETE: 'deleteRange' }, requests)],
     ['/v1/lock', route({ GET: 'lockHolder' }, requests)],
@@ -366,6 +368,7 @@ export function createHandlers(
     scan: (exchange) => scan(exchange, kv),
     watch: (exchange) => watch(exchange, kv, service, clock, closing),
     scanPage: (exchange) => scanPage(exchange, kv),
+    getCollection: (exchange) => getCollection(exchange, kv),
     getMany: (exchange) => getMany(exchange, kv),
     deleteRange: (exchange) => deleteRange(exchange, kv),
     lockHolder: (exchange) => lockHolder(exchange, kv),

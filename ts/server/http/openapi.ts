@@ -7,6 +7,7 @@ import { EVENT_TYPES, EVENTS_LIMIT } from '../../proto/events.js';
 import { READ_LEASE_MS_MAX, READ_LEASE_MS_MIN, VOTERS_MAX } from '../../proto/group-conf.js';
 import { SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN } from '../../proto/splitting.js';
 import { TOKEN_MS_MAX } from '../../proto/users.js';
+import { ELEMENT_CURSOR_PATTERN } from './collection.js';
 import { DEFAULT_TIMEOUT_MS, type Exchange, HTTP_TIMEOUT_MS_MAX } from './exchange.js';
 import {
   anyOf,
@@ -269,7 +270,25 @@ function scanPaths(): Paths {
     query: { ...query, limit: { ...integer(1, PAGE_LIMIT.max), default: PAGE_LIMIT.default }, cursor: STRING },
     returns: json(object({ entries: list(ref('Entry')), cursor: nullable(STRING) })),
   });
-  return { '/v1/scan': { get: scan }, '/v1/scan/page': { get: page } };
+  const collection = operation('getCollection', 'Read one page of the elements of a Redis collection', {
+    description: 'Repeat the request with the returned `cursor` until that is null. `limit` is approximate.',
+    requiredQuery: KEY,
+    query: {
+      limit: { ...integer(1, PAGE_LIMIT.max), default: PAGE_LIMIT.default },
+      cursor: { ...STRING, pattern: ELEMENT_CURSOR_PATTERN.source },
+      ...READ,
+    },
+    returns: json(
+      object({
+        collection: ref('CollectionType'),
+        length: integer(),
+        elements: list(list(BYTES)),
+        cursor: nullable(STRING),
+      }),
+    ),
+    errors: [404, 409],
+  });
+  return { '/v1/scan': { get: scan }, '/v1/scan/page': { get: page }, '/v1/collection': { get: collection } };
 }
 
 function watchPaths(): Paths {

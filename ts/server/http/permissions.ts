@@ -33,6 +33,7 @@ export function requiredHttpPermissions({ request, body }: RequestWithBody): rea
       return markIfStaleRead(permissionForQuery(right, query));
     case '/v1/get':
       return markIfStaleRead(...parseKeys(body).map((key) => keyPermission('read', key)));
+    case '/v1/collection':
     case '/v1/lock':
     case '/v1/lock/acquire':
     case '/v1/lock/renew':

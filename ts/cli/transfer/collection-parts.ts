@@ -1,0 +1,125 @@
+// Export, import and restore copy a collection in *parts*. Each part fits into one line of an export, and is written by
+// one atomic Redis request.
+import type { Bytes } from '../../base/bytes.js';
+import { KiB, LIMITS } from '../../base/limits.js';
+import {
+  type CollectionSource,
+  type Element,
+  elementBytes,
+  readAll,
+  textOf,
+} from '../../client/collections/elements.js';
+import type { CollectionType, RedisWord } from '../../client/key-value.js';
+import type { RedisCommands } from '../../client/redis/commands.js';
+
+export interface CollectionPart {
+  readonly key: Bytes;
+  readonly collection: CollectionType;
+  /** The index of the part. Part 0 replaces the key. */
+  readonly part: number;
+  /** True unless this is the last part. */
+  readonly more: boolean;
+  readonly elements: readonly Element[];
+  /** In an import, only the last part has it, so that a key cannot expire between two parts. */
+  readonly ttlMs?: number | undefined;
+}
+
+export type CollectionWriter = Pick<RedisCommands, 'update'>;
+
+/** The number of collections that are read concurrently, because each takes at least one round trip. */
+export const CONCURRENT_COLLECTIONS = 16;
+export const PART_ELEMENTS_MAX = 1_000;
+const PART_BYTES = 256 * KiB;
+/** The largest value, with room for its field name. */
+const ELEMENT_BYTES_MAX = LIMITS.valueBytesMax + 8 * KiB;
+const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };
+/** The possible numbers of words in a stream's elements other than entries. */
+const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4], consumer: [3], pending: [6] }));
+
+/** Yields at least one part. */
+export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {
+  const { key, collection } = source;
+  let [part, bytes, elements] = [0, 0, [] as Element[]];
+  for await (const page of readAll(source)) {
+    for (const element of page) {
+      const size = elementBytes(element) + 4 * element.length;
+      if (elements.length === PART_ELEMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES)) {
+        yield { key, collection, part: part++, more: true, elements };
+        [bytes, elements] = [0, []];
+      }
+      elements.push(element);
+      bytes += size;
+    }
+  }
+  yield { key, collection, part, more: false, elements, ttlMs };
+}
+
+/** Yields the items of all generators in order, but starts several generators ahead of time. */
+export async function* concatenate<T>(generators: readonly AsyncGenerator<T, void>[]): AsyncGenerator<T, void> {
+  for (let i = 0; i < generators.length; i += CONCURRENT_COLLECTIONS) {
+    const window = generators.slice(i, i + CONCURRENT_COLLECTIONS);
+    for (const [first, rest] of await Promise.all(window.map(async (each) => [await each.next(), each] as const))) {
+      if (!first.done) yield first.value;
+      yield* rest;
+    }
+  }
+}
+
+/** Names what prevents eraft from storing these elements, if anything does. */
+export function findElementProblem({ collection, elements }: CollectionPart): string | undefined {
+  if (!elements.every((element) => hasValidShape(collection, element))) return `a malformed element of a ${collection}`;
+  const isTooLarge = (element: Element) =>
+    elementBytes(element) > ELEMENT_BYTES_MAX || element.some((word) => Buffer.byteLength(word) > LIMITS.valueBytesMax);
+  return elements.some(isTooLarge) ? `an element of more than ${LIMITS.valueBytesMax} bytes` : undefined;
+}
+
+function hasValidShape(collection: CollectionType, element: Element): boolean {
+  const { length } = element;
+  if (collection !== 'stream') return length === (collection === 'list' || collection === 'set' ? 1 : 2);
+  const kind = textOf(element[0]);
+  return kind === 'entry' ? length >= 4 && length % 2 === 0 : STREAM_WORD_COUNTS.get(kind)?.includes(length) === true;
+}
+
+/** See `RedisCommands.update` for the stamps. */
+export function writePart(
+  writer: CollectionWriter,
+  { key, collection, part, elements, ttlMs }: CollectionPart,
+  stamp?: Buffer,
+): Promise<Buffer | undefined> {
+  const commands: RedisWord[][] = part === 0 ? [['del', key]] : [];
+  if (collection === 'stream') {
+    // Only XGROUP can create a stream without adding an entry.
+    if (part === 0 && elements.length > 0)
+      commands.push(['xgroup', 'create', key, 'g', 0, 'mkstream'], ['xgroup', 'destroy', key, 'g']);
+    commands.push(...elements.map((element) => streamCommand(key, element)));
+  } else if (elements.length > 0) {
+    const words = elements.flatMap((element) => (collection === 'zset' ? element.toReversed() : element));
+    commands.push([ADD_COMMANDS[collection], key, ...words]);
+  }
+  if (ttlMs !== undefined) commands.push(['pexpire', key, ttlMs]);
+  return writer.update(Buffer.from(key), commands, stamp);
+}
+
+function streamCommand(key: Bytes, [kind, ...words]: Element): RedisWord[] {
+  const option = (name: string, word: Bytes | undefined) => (word === undefined ? [] : [name, word]);
+  switch (textOf(kind)) {
+    case 'entry':
+      return ['xadd', key, ...words];
+    case 'state':
+      return [
+        'xsetid',
+        key,
+        ...words.slice(0, 1),
+        ...option('entriesadded', words[1]),
+        ...option('maxdeletedid', words[2]),
+      ];
+    case 'group':
+      return ['xgroup', 'create', key, ...words.slice(0, 2), ...option('entriesread', words[2])];
+    case 'consumer':
+      return ['xgroup', 'createconsumer', key, ...words];
+    default: {
+      const [group = '', consumer = '', id = '', timeMs = '', deliveries = ''] = words;
+      return ['xclaim', key, group, consumer, 0, id, 'time', timeMs, 'retrycount', deliveries, 'force', 'justid'];
+    }
+  }
+}

@@ -1,0 +1,142 @@
+// Reads a collection of any size in bounded steps. It uses only standard Redis commands, so it works on eraft
+// (query.ts) and on a real Redis. docs/how-to/operate/import-export.md specifies the elements of each type.
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
+import type { CollectionType, RedisWord } from '../key-value.js';
+
+/** One element of a collection, such as a field and its value. */
+export type Element = readonly Bytes[];
+
+export interface CollectionSource {
+  readonly key: Uint8Array;
+  readonly collection: CollectionType;
+  /** Runs a command, and returns its RESP2 reply with strings as bytes. */
+  call(name: string, ...args: RedisWord[]): Promise<unknown>;
+  /** Returns the Unix time from which the idle times in replies count. */
+  nowMs(): number;
+}
+
+export interface ElementPage {
+  readonly elements: readonly Element[];
+  /** Undefined after the last page. */
+  readonly cursor: string | undefined;
+}
+
+const LENGTH_COMMANDS = { hash: 'hlen', list: 'llen', set: 'scard', zset: 'zcard', stream: 'xlen' };
+const COUNT = { first: 32, max: 2_000 };
+const PAGE_BYTES_TARGET = 1 * MiB;
+/** Nothing follows this stream ID, and Redis refuses it as an exclusive start. */
+const STREAM_ID_MAX = '18446744073709551615-18446744073709551615';
+
+export const textOf = (word: unknown): string =>
+  word instanceof Uint8Array ? Buffer.from(word).toString() : String(word);
+
+export const elementBytes = (element: Element): number =>
+  element.reduce((sum, word) => sum + Buffer.byteLength(word), 0);
+
+export async function readLength(source: CollectionSource): Promise<number> {
+  return (await source.call(LENGTH_COMMANDS[source.collection], source.key)) as number;
+}
+
+/** Reads about `count` elements, or fewer if they do not fit into one reply. Of a stream, it reads only entries. */
+export async function readPage(
+  source: CollectionSource,
+  cursor: string | undefined,
+  count: number,
+): Promise<ElementPage> {
+  try {
+    if (source.collection === 'stream') return await readEntries(source, cursor, count);
+    if (source.collection === 'hash' || source.collection === 'set') return await readByCursor(source, cursor, count);
+    return await readByRank(source, Number(cursor ?? 0), count);
+  } catch (error) {
+    if (count === 1 || !EraftError.is(error) || error.code !== 'ERAFT_FRAME_TOO_LARGE') throw error;
+    return await readPage(source, cursor, Math.ceil(count / 4));
+  }
+}
+
+/** Yields everything that is needed to recreate the collection. */
+export async function* readAll(source: CollectionSource): AsyncGenerator<readonly Element[]> {
+  let cursor: string | undefined;
+  let count = COUNT.first;
+  do {
+    const page: ElementPage = await readPage(source, cursor, count);
+    yield page.elements;
+    const bytes = page.elements.reduce((sum, element) => sum + elementBytes(element), 1);
+    count = Math.min(COUNT.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
+    cursor = page.cursor;
+  } while (cursor !== undefined);
+  if (source.collection === 'stream') yield* readStreamState(source);
+}
+
+export function groupsOf<T>(items: readonly T[], size: number): T[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size));
+}
+
+async function readByCursor(source: CollectionSource, cursor: string | undefined, count: number): Promise<ElementPage> {
+  const isHash = source.collection === 'hash';
+  const reply = await source.call(isHash ? 'hscan' : 'sscan', source.key, cursor ?? 0, 'count', count);
+  const [next, words] = reply as [Bytes, Bytes[]];
+  return { elements: groupsOf(words, isHash ? 2 : 1), cursor: textOf(next) === '0' ? undefined : textOf(next) };
+}
+
+async function readByRank(source: CollectionSource, first: number, count: number): Promise<ElementPage> {
+  // One more element shows whether another page follows.
+  const range = [source.key, first, first + count];
+  const elements =
+    source.collection === 'list'
+      ? groupsOf((await source.call('lrange', ...range)) as Bytes[], 1)
+      : groupsOf((await source.call('zrange', ...range, 'withscores')) as Bytes[], 2);
+  return { elements: elements.slice(0, count), cursor: elements.length > count ? String(first + count) : undefined };
+}
+
+async function readEntries(source: CollectionSource, cursor: string | undefined, count: number): Promise<ElementPage> {
+  const entries = (await source.call('xrange', source.key, cursor ?? '-', '+', 'count', count + 1)) as [
+    Bytes,
+    Bytes[],
+  ][];
+  const next = entries[count];
+  return {
+    elements: entries.slice(0, count).map(([id, fields]) => ['entry', id, ...fields]),
+    cursor: next && textOf(next[0]),
+  };
+}
+
+/** Picks fields from a reply of XINFO. It omits those that are null, or that this version of Redis lacks. */
+function pick(reply: unknown, ...names: string[]): Bytes[] {
+  const fields = new Map(groupsOf(reply as unknown[], 2).map(([name, value]) => [textOf(name), value]));
+  const values = names.flatMap((name) => fields.get(name) ?? []);
+  return values.map((value) => (value instanceof Uint8Array ? value : String(value)));
+}
+
+async function* readStreamState(source: CollectionSource): AsyncGenerator<Element[]> {
+  const { key } = source;
+  const stream = await source.call('xinfo', 'stream', key);
+  yield [['state', ...pick(stream, 'last-generated-id', 'entries-added', 'max-deleted-entry-id')]];
+  for (const group of (await source.call('xinfo', 'groups', key)) as unknown[]) {
+    const [name = '', ...position] = pick(group, 'name', 'last-delivered-id', 'entries-read');
+    yield [['group', name, ...position]];
+    const consumers = (await source.call('xinfo', 'consumers', key, name)) as unknown[];
+    yield consumers.map((consumer) => ['consumer', name, ...pick(consumer, 'name')]);
+    yield* readPending(source, name);
+  }
+}
+
+async function* readPending(source: CollectionSource, group: Bytes): AsyncGenerator<Element[]> {
+  const count = 256;
+  for (let start = '-'; start !== `(${STREAM_ID_MAX}`; ) {
+    const reply = await source.call('xpending', source.key, group, start, '+', count);
+    const pending = reply as [id: Bytes, consumer: Bytes, idleMs: number, deliveries: number][];
+    const nowMs = source.nowMs();
+    yield pending.map(([id, consumer, idleMs, deliveries]) => [
+      'pending',
+      group,
+      consumer,
+      id,
+      `${nowMs - idleMs}`,
+      `${deliveries}`,
+    ]);
+    if (pending.length < count) return;
+    start = `(${textOf(pending.at(-1)?.[0])}`;
+  }
+}

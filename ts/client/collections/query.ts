@@ -1,0 +1,39 @@
+// Reads a collection through scans of its key that carry a Redis command (native/core/src/store/read/query.rs). Unlike
+// `kv.redis`, these bypass the Raft log, and can read a snapshot.
+import { EraftError } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
+import { encodeLists } from '../../proto/redis-request.js';
+import type { CollectionType, KeyValue, ReadOptions } from '../key-value.js';
+import { QUERY } from '../reads/scan.js';
+import { decodeReply, encodeWord } from '../redis/commands.js';
+import type { CollectionSource } from './elements.js';
+
+/** The Unix time that every query sees. */
+const QUERY_TIME_MS = 2 ** 48;
+
+interface CollectionKey {
+  readonly key: Uint8Array;
+  readonly collection: CollectionType;
+  /** Default: any revision. */
+  readonly revision?: number;
+}
+
+/** The source's calls reject with ERAFT_CONFLICT once the key has another type or revision. */
+export function querySource(
+  store: Pick<KeyValue, 'scan'>,
+  { key, collection, revision }: CollectionKey,
+  options?: ReadOptions,
+): CollectionSource {
+  const call: CollectionSource['call'] = async (...words) => {
+    // Without its own length, a list of lists with one item is that item.
+    const query = { [QUERY]: encodeLists([words.map(encodeWord)]).subarray(4) };
+    const [entry] = (await store.scan({ ...options, ...query, gte: key, lte: key }).page()).entries;
+    if (entry?.collection !== collection || entry.revision !== (revision ?? entry.revision))
+      throw new EraftError('ERAFT_CONFLICT', `the key ${formatKey(key)} changed while it was read; read it again`);
+    const reply = decodeReply(Buffer.from(entry.value), /* asBytes */ true);
+    if (!(reply instanceof Error)) return reply;
+    const code = reply.message.startsWith('TOOLARGE') ? 'ERAFT_FRAME_TOO_LARGE' : 'ERAFT_BAD_REQUEST';
+    throw new EraftError(code, `cannot read the ${collection} ${formatKey(key)}: ${reply.message}`);
+  };
+  return { key, collection, call, nowMs: () => QUERY_TIME_MS };
+}

@@ -1,0 +1,75 @@
+// Shows the type, the length and the elements of a Redis collection, one page at a time.
+import { useLayoutEffect, useState } from 'preact/hooks';
+import type { JsonBytes } from '../base/bytes.js';
+import { formatCount } from '../base/format.js';
+import type { CollectionType } from '../proto/collection-type.js';
+import { errorMessage, requestJson } from './api.js';
+import { encodeQueryBytes, fromJsonBytes, preview } from './bytes.js';
+import { Pager, TableHead } from './components.js';
+
+const PAGE_ELEMENTS = 10;
+const WORDS_MAX = 40;
+const COLUMNS = {
+  hash: ['Field', 'Value'],
+  list: ['Element'],
+  set: ['Member'],
+  zset: ['Member', 'Score'],
+  stream: ['ID', 'Fields and values'],
+};
+
+interface ElementPage {
+  readonly collection: CollectionType;
+  readonly length: number;
+  readonly elements: readonly (readonly JsonBytes[])[];
+  readonly cursor: string | null;
+}
+
+export function Elements({ storedKey }: { storedKey: JsonBytes }) {
+  // The cursor of each page after the first, up to the current one.
+  const [cursors, setCursors] = useState<readonly string[]>([]);
+  const [{ page, loadedFor, failure }, setLoaded] = useState<{
+    page?: ElementPage;
+    loadedFor?: unknown;
+    failure?: string;
+  }>({});
+  useLayoutEffect(() => {
+    const cursor = cursors.length === 0 ? '' : `&cursor=${cursors.at(-1)}`;
+    requestJson<ElementPage>(
+      `collection?key=${encodeQueryBytes(fromJsonBytes(storedKey))}&limit=${PAGE_ELEMENTS}${cursor}`,
+    ).then(
+      (loaded) => setLoaded({ page: loaded, loadedFor: cursors }),
+      (error) => setLoaded({ failure: errorMessage(error) }),
+    );
+  }, [storedKey, cursors]);
+  if (page === undefined) return <p role="status">{failure ?? 'Loading…'}</p>;
+  const goToPage = (index: number): void => {
+    if (loadedFor === cursors) setCursors([...cursors, page.cursor ?? ''].slice(0, index));
+  };
+  return (
+    <div aria-busy={loadedFor !== cursors}>
+      <p>
+        <span class="badge">{page.collection}</span> {formatCount(page.length, 'element')}
+      </p>
+      <table class="elements">
+        <TableHead names={COLUMNS[page.collection]} />
+        <tbody>
+          {page.elements.map(([first = '', ...rest], index) => (
+            <tr key={index}>
+              <td class="data">{preview(first)}</td>
+              {rest.length > 0 && (
+                <td class="data">
+                  {rest
+                    .slice(0, WORDS_MAX)
+                    .map((word) => preview(word))
+                    .join(' ')}
+                  {rest.length > WORDS_MAX && ' …'}
+                </td>
+              )}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      <Pager page={cursors.length} hasMore={page.cursor !== null} onPage={goToPage} />
+    </div>
+  );
+}
