@@ -43,6 +43,20 @@ function withStore(
 describe('the web console of a store', { timeout: 240_000 }, () => {
   const visit = createPageVisitor();
 
+  test('shows the type, the length and the elements of a collection, and cannot overwrite it', () =>
+    withStore(async (store, url) => {
+      await store.redis('zadd', 'scores', ...Array.from({ length: 12 }, (_, i) => [i, `player-${i}`]).flat());
+      await visit(`${url}#keys`, async (page) => {
+        await waitForText(page, 'zset');
+        await button(page, 'scores').click();
+        await waitForText(page, '12 elements');
+        await button(page, 'Next').click();
+        await waitForText(page, 'player-11');
+        assert.ok(await button(page, 'Save').isDisabled());
+        await assertAccessible(page);
+      });
+    }));
+
   test('lists, watches and edits keys, and does not overwrite a concurrent change without confirmation', () =>
     withStore(async (store, url) => {
       const kv = store.as('utf8', 'utf8');

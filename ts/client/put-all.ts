@@ -85,6 +85,8 @@ class BulkLoad<E extends object> {
     if (this.#failure !== undefined) return false;
     if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
       throw new TypeError('an entry must be an object: { key, value }');
+    if ((entry as { collection?: unknown } | undefined)?.collection !== undefined)
+      throw new EraftError('ERAFT_WRONG_TYPE', 'putAll cannot copy a Redis collection; scan with skipCollections');
     validateOptionNames('an entry', entry, ENTRY_FIELDS);
     const index = this.#submittedCount;
     const onSettled = (): void => {

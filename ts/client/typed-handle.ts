@@ -3,7 +3,6 @@
 
 import type { Bytes } from '../base/bytes.js';
 import { type TraceSource, traced } from '../base/tracing.js';
-import { isCollectionType } from '../proto/collection-type.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../proto/frame.js';
@@ -11,7 +10,6 @@ import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { abortError, type ClientLifecycle, type Turn } from './call.js';
 import { resolveCodec } from './codecs.js';
-import { assertNoCollection } from './entry.js';
 import { EntryCodec, type RetainedBytes, retain } from './entry-codec.js';
 import type {
   CallOptions,
@@ -297,8 +295,6 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
       this.#assertOpenAndGetDeadline(options);
       const submit = (entry: PutEntry<Input<K>, Input<V>>, resolve: Resolve, reject: Reject): number => {
         const key = this.#codec.encodeKey(entry.key);
-        // Copying a scan must not turn a collection into an empty value.
-        if ('collection' in entry && isCollectionType(entry.collection)) assertNoCollection(key, entry.collection);
         const value = this.#codec.encodeValue(entry.value);
         const commands = [createCommand(COMMAND.put, key, value, validateTtl(entry))];
         this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, commands, options);
