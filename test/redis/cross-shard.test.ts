@@ -1,9 +1,10 @@
 // Tests requests whose collections and undeclared keys are in several shards. The shards meet at 'm'.
 import assert from 'node:assert/strict';
+import { FlowProducer, Worker } from 'bullmq';
 import type { Redis } from 'ioredis';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import type { Store } from '../../ts/index.js';
-import { redisTest } from '../support/redis.js';
+import { HOST, redisTest } from '../support/redis.js';
 
 const times = <T>(length: number, create: (i: number) => T): T[] => Array.from({ length }, (_, i) => create(i));
 const element = (i: number): string => `${i}:`.padEnd(400, 'x');
@@ -111,3 +112,27 @@ redisTest(
     assert.equal(await redis.exists('z:dependencies'), 0);
   },
 );
+
+redisTest('BullMQ flows complete with their parents and children in different shards', async ({ store, port }) => {
+  await store.cluster.split('bull:m');
+  const options = { connection: { host: HOST, port }, concurrency: 5 };
+  const producer = new FlowProducer(options);
+  const childWorkers = times(2, () => new Worker('children', async (job) => job.data.i, options));
+  const parents = new Worker('parents', async (job) => Object.values(await job.getChildrenValues()).sort(), options);
+  const all = [producer, parents, ...childWorkers];
+  try {
+    const results: unknown[] = [];
+    const completed = new Promise((resolve, reject) => {
+      parents.on('completed', (_job, result) => results.push(result) === 8 && resolve(results));
+      for (const worker of [parents, ...childWorkers]) worker.on('error', reject);
+    });
+    const children = times(10, (i) => ({ name: 'child', queueName: 'children', data: { i } }));
+    await Promise.all([
+      completed,
+      producer.addBulk(times(8, () => ({ name: 'parent', queueName: 'parents', children }))),
+    ]);
+    assert.deepEqual(results, Array(8).fill(times(10, (i) => i)));
+  } finally {
+    await Promise.all(all.map((part) => part.close()));
+  }
+});

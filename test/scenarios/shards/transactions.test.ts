@@ -11,11 +11,13 @@
 // once per element of `delays`, after that many ms, so empty `delays` drop it. The call replaces any earlier rule, so
 // empty `matchers` restore normal delivery. It returns a function that counts the matches.
 import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { FIRST_SHARD } from '../../../ts/placement/shard-map-cache.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
 import { encodeLockRequests, WANTS } from '../../../ts/proto/txn.js';
+import { readSnapshotRows } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
@@ -225,4 +227,29 @@ test('a prepare step sent by a client is rejected', async () => {
     number: 99,
   });
   assert.equal(new FrameClient(harness.sim).call(1, prepareFrame).kind, 'error');
+});
+
+test('the pages of an unresolved write set are in a backup, and survive a split and a restart', async () => {
+  await using harness = await openDisjointShards(5290);
+  const redis = (command: string, ...args: string[]) => harness.runUntilDone(harness.client.redis(command, ...args));
+  const backedUpPages = async () => {
+    const rows = readSnapshotRows(await harness.runUntilDone(buffer(harness.client.backup())));
+    return [...rows].filter(([key]) => key.startsWith('\x06'));
+  };
+  const elements = Array.from({ length: 40 }, (_, i) => `${i}`.padEnd(40_000));
+  for (const key of '28') await redis('RPUSH', key, ...elements);
+  delayMessages(harness, RESOLUTION_STEPS, [], Number.POSITIVE_INFINITY);
+  const script = "redis.call('lpop', '2') for i = 1, 39 do redis.call('lmove', '8', '2', 'left', 'right') end";
+  await redis('EVAL', `${script} redis.call('lmove', '8', '4', 'left', 'right')`, '3', '2', '4', '8');
+  await harness.runUntilDone(harness.cluster.split('3'));
+  const pendingPages = await backedUpPages();
+  await harness.crash(...harness.sim.ids);
+  delayMessages(harness, [], []); // Deliver all messages again.
+  await harness.start(...harness.sim.ids);
+  await harness.runFor(5_000);
+  await waitForNoTransactions(harness);
+  assert.deepEqual(await redis('LRANGE', '2', '0', '-1'), [...elements.slice(1), ...elements.slice(0, -1)]);
+  assert.deepEqual(await redis('LRANGE', '4', '0', '-1'), elements.slice(-1));
+  assert.ok(pendingPages.length >= 78);
+  assert.deepEqual(await backedUpPages(), pendingPages);
 });
