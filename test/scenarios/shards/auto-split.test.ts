@@ -273,3 +273,35 @@ test('load from cross-shard transactions splits the coordinator shard', async ()
   );
   assert.ok((await stableShards(harness)).length > 2);
 });
+
+/** Creates the keys by which a queue of BullMQ is recognized. */
+async function createQueue(harness: ShardedHarness, prefix: string): Promise<void> {
+  await harness.runUntilDone(harness.client.redis('HSET', `${prefix}meta`, 'version', 'bullmq'));
+  await harness.runUntilDone(harness.client.increment(`${prefix}id`));
+}
+
+test('a shard splits by size between job queues and around a large collection, and inside a queue only by force', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 4790, /* nodes */ 3);
+  for (const [name, mib] of Object.entries({ a: 2.5, b: 0.7, c: 0.7 })) {
+    await createQueue(harness, `my:app:${name}:`);
+    await fill(harness, `my:app:${name}:`, mib);
+  }
+  for (let i = 0; i < 256; i++) await harness.runUntilDone(harness.client.redis('RPUSH', 'list', VALUE));
+  // One key with the name of a queue's key does not make a queue.
+  await harness.runUntilDone(harness.client.redis('HSET', 'my:meta', 'a', 'b'));
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ size: MiB }));
+  assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'm', 'my:app:b', 'my:app:c']);
+  await assert.rejects(harness.runUntilDone(harness.cluster.split('my:app:b:5')), { code: 'ERAFT_NEEDS_FORCE' });
+  await harness.runUntilDone(harness.cluster.split('my:app:b:'));
+  await harness.runUntilDone(harness.cluster.split('my:app:b:5', { force: true }));
+});
+
+test('a shard splits by load between job queues, although the median key is inside one', async () => {
+  await using harness = await openUnsplitCluster(/* seed */ 4791, /* nodes */ 4);
+  await harness.runUntilDone(harness.cluster.split('a'));
+  for (const name of 'abc') await createQueue(harness, `bull:${name}:`);
+  await harness.runUntilDone(harness.cluster.setSplitLimits({ load: 200 }));
+  const randomJobKey = () => `bull:${'abc'[harness.randomInt(3)]}:${harness.randomInt(1_000)}`;
+  await generateLoad(harness, 6 * SPLIT_AFTER_MS, () => harness.client.put(randomJobKey(), ''));
+  assert.deepEqual((await stableShards(harness)).map(startKeyOf), ['', 'a', 'bull:b', 'bull:c']);
+});

@@ -161,7 +161,8 @@ export interface Cluster {
    * until you call `setReplicas`.
    *
    * @param key - The first key of the new shard; 1 to 4,096 bytes.
-   * @param options.force - Needed if the split reduces fault tolerance, as the first split of five voters does.
+   * @param options.force - Needed if the split reduces fault tolerance, as the first split of five voters does, or if
+   *   it divides the keys of a job queue of BullMQ, Bull or RQ.
    * @returns The configuration after the split.
    * @throws {@link EraftError} `ERAFT_KEY_EMPTY` or `ERAFT_KEY_TOO_LARGE` if the key has an invalid length.
    * @example

@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/clock.js';
-import type { EraftError } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { mayVote } from '../../base/labels.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
@@ -13,8 +13,12 @@ import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } fr
 import type { StateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
-import type { PendingRequest } from '../pending-request.js';
+import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import { findQueuePrefix } from '../split/queue-prefix.js';
+import { base64ToLatin1Key } from '../../placement/split-rules.js';
+import { formatKey } from '../../base/format-key.js';
+import { fromLatin1 } from '../../base/bytes.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
@@ -95,6 +99,30 @@ export class PlacementHandler {
     // A 'shards' request only lists the shards.
     pending.isAdminChange = request.type !== 'shards';
     if (!this.#deps.dispatcher.serveOrForward(frame, pending, this.#deps.cluster.metaReplica)) return;
+    const splitKey = request.type === 'split' && !request.force ? base64ToLatin1Key(request.key) : '';
+    if (!splitKey.includes(':')) this.#submit(request, pending);
+    else
+      this.#assertDividesNoQueue(splitKey)
+        .then(() => pending.releaseIfAbandoned() || this.#submit(request, pending))
+        .catch((error) => pending.reject(asEraftError(error)));
+  }
+
+  async #assertDividesNoQueue(key: string): Promise<void> {
+    const shard = this.#deps.cluster.shardMap.shardOf(key);
+    if (shard === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this key is not known yet. Retry');
+    if (shard.start === key) return;
+    const prefix = await findQueuePrefix(this.#deps.client, shard, key).catch((cause) => {
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot read shard ${shard.group} to split it. Retry`, { cause });
+    });
+    if (prefix === undefined || prefix === key) return;
+    const name = formatKey(fromLatin1(prefix));
+    throw new EraftError(
+      'ERAFT_NEEDS_FORCE',
+      `this split would divide the job queue ${name}, which would make it many times slower. Split at ${name} instead`,
+    );
+  }
+
+  #submit(request: PlacementRequest, pending: PendingRequest): void {
     const { group, requestId } = pending;
     // From here on, the request may take effect even if it times out.
     pending.markDispatched();

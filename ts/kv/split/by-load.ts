@@ -1,4 +1,5 @@
 import type { KeySpan, LoadMeter } from './load-meter.js';
+import type { QueuePrefixLookup } from './queue-prefix.js';
 import { findSplitKey, MAX_DEVIATION, type SplitDecision } from './split-key.js';
 
 /**
@@ -43,7 +44,7 @@ export class LoadSplitCheck {
    * Ends the current period. Returns a split key, or the reason why a split would not help. Returns null if the load is
    * within `limit` operations per second, or has not exceeded it for long enough.
    */
-  endPeriod(now: number, limit: number): SplitDecision | null {
+  async endPeriod(now: number, limit: number, queuePrefixOf: QueuePrefixLookup): Promise<SplitDecision | null> {
     const count = this.#meter.operations - this.#operationsAtPeriodStart;
     const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
     const previousSample = this.#previousSample;
@@ -61,22 +62,34 @@ export class LoadSplitCheck {
     this.#meter.startSample(count);
     return Math.min(previousSample.length, currentSample.length) < SAMPLE_SIZE_MIN
       ? null
-      : chooseSplitKey(previousSample, currentSample);
+      : verifySplitKey(await chooseSplitKey(previousSample, queuePrefixOf), currentSample);
+  }
+}
+
+/** Returns a key near the median that divides no job queue, or undefined if one key or queue dominates the sample. */
+async function chooseSplitKey(
+  sample: readonly KeySpan[],
+  queuePrefixOf: QueuePrefixLookup,
+): Promise<string | undefined> {
+  let keys = sample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
+  for (;;) {
+    const splitKey = findSplitKey(keys.map((key) => ({ key, weight: 1 })));
+    const prefix = splitKey && (await queuePrefixOf(splitKey));
+    if (prefix === undefined || prefix === splitKey) return splitKey;
+    // Count the queue as one key. This shortens at least one of the keys, so the loop ends.
+    keys = keys.map((key) => (key.startsWith(prefix) ? prefix : key));
   }
 }
 
 /**
- * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. One sample is not
- * enough: its median divides it evenly even if the hot range keeps moving.
+ * Verifies that a key that was chosen from one sample also divides the next sample evenly. One sample is not enough:
+ * its median divides it evenly even if the hot range keeps moving.
  */
-function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: readonly KeySpan[]): SplitDecision {
-  const keys = previousSample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
-  // A key near the median, or undefined if one key dominates the sample.
-  const key = findSplitKey(keys.map((sampledKey) => ({ key: sampledKey, weight: 1 })));
+function verifySplitKey(key: string | undefined, currentSample: readonly KeySpan[]): SplitDecision {
   if (key === undefined)
     return {
       reason:
-        'most of the load is on one key or one scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
+        'most of the load is on one key, job queue or scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
     };
   const fractionBelow = currentSample.filter(({ maxKey }) => maxKey < key).length / currentSample.length;
   const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;

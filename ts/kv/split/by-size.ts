@@ -2,7 +2,8 @@ import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import type { LoadMeter } from './load-meter.js';
-import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
+import type { QueuePrefixLookup } from './queue-prefix.js';
+import { findSplitKey, type SplitDecision, totalWeight, type WeightedKey } from './split-key.js';
 
 /**
  * The amount of data that may be in memtables, which RocksDB's size estimate does not include. A shard counts as small
@@ -16,6 +17,12 @@ const MEMTABLE_SLACK_BYTES = 64 * MiB;
 const SPAN_FRACTION = 1 / 64;
 /** A scan stops after this multiple of the size limit. A much larger shard is split repeatedly, one piece at a time. */
 const SCAN_FACTOR_MAX = 1.5;
+/**
+ * A collection or a job queue cannot be divided. It counts as at most this fraction of the size limit when the split
+ * key is chosen, so that the scan goes past it and the keys around it can still be split off.
+ */
+const INDIVISIBLE_FRACTION_MAX = 0.7;
+const INDIVISIBLE_REASON = 'most of it is a single value, collection or job queue. Raise the limit';
 /** A shard is scanned again only after it has grown by at least this fraction of the size limit. */
 const RESCAN_GROWTH_FRACTION = 1 / 4;
 /** After each span of keys, the scan sleeps for this multiple of the time that the span took. */
@@ -83,29 +90,51 @@ export class SizeSplitCheck {
    * split, or the reason why there is none. Returns null if the shard is within the limit, or if `isWanted` returns
    * false, which cancels the scan.
    */
-  async measure(start: string, isWanted: () => boolean): Promise<SplitDecision | null> {
+  async measure(
+    start: string,
+    queuePrefixOf: QueuePrefixLookup,
+    isWanted: () => boolean,
+  ): Promise<SplitDecision | null> {
     const [{ written }, { estimate }] = this.#recentIndicators;
-    const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
-    const spans: WeightedKey[] = [];
-    let bytes = 0;
-    for (let first = start; bytes < SCAN_FACTOR_MAX * this.#sizeLimitBytes; ) {
-      if (!isWanted()) return null;
-      const span = await this.#measureSpan(first, spanBytes);
-      if (span === null) break;
-      // A span's `weight` is its size in bytes. If the previous span ran out of time before reaching `spanBytes`, merge
-      // it into this one.
-      const shortSpan = (spans.at(-1)?.weight ?? spanBytes) < spanBytes ? spans.pop() : undefined;
-      spans.push({ key: span.key, weight: span.weight + (shortSpan?.weight ?? 0) });
-      bytes += span.weight;
-      // Appending a zero byte gives the next possible key.
-      first = `${span.key}\0`;
-    }
+    const spans = await this.#scan(start, queuePrefixOf, isWanted);
+    if (!isWanted()) return null;
+    const bytes = totalWeight(spans);
     const isOverLimit = bytes > this.#sizeLimitBytes;
-    const key = isOverLimit ? findSplitKey(spans) : undefined;
+    const key = isOverLimit ? findSplitKey(this.#limitWeights(spans)) : undefined;
     if (key !== undefined) return { key };
     const growth = Math.max(this.#sizeLimitBytes - bytes, RESCAN_GROWTH_FRACTION * this.#sizeLimitBytes);
     this.#rescanThreshold = { written: written + growth, estimate: estimate + growth + MEMTABLE_SLACK_BYTES };
-    return isOverLimit ? { reason: 'a single value is larger than half of the size limit. Raise the limit' } : null;
+    return isOverLimit ? { reason: INDIVISIBLE_REASON } : null;
+  }
+
+  /** Returns the shard's first spans with their sizes in bytes. A job queue is one span, whose key is its prefix. */
+  async #scan(start: string, queuePrefixOf: QueuePrefixLookup, isWanted: () => boolean): Promise<WeightedKey[]> {
+    const spanBytes = Math.ceil(SPAN_FRACTION * this.#sizeLimitBytes);
+    const spans: WeightedKey[] = [];
+    let first = start;
+    let queuePrefix: string | undefined;
+    while (isWanted() && totalWeight(this.#limitWeights(spans)) < SCAN_FACTOR_MAX * this.#sizeLimitBytes) {
+      const span = await this.#measureSpan(first, spanBytes);
+      if (span === null) break;
+      if (queuePrefix === undefined || !span.key.startsWith(queuePrefix)) queuePrefix = await queuePrefixOf(span.key);
+      const key = queuePrefix ?? span.key;
+      // Absorb the previous span if it is in the same queue, or ran out of time before it reached `spanBytes`.
+      let { weight } = span;
+      for (let last = spans.at(-1); last && (last.key >= key || last.weight < spanBytes); last = spans.at(-1)) {
+        weight += last.weight;
+        spans.pop();
+      }
+      spans.push({ key, weight });
+      // The exact size of a queue above the limit does not matter. A semicolon sorts directly after its final colon.
+      const skipsQueue = queuePrefix !== undefined && weight > this.#sizeLimitBytes;
+      first = skipsQueue ? `${key.slice(0, -1)};` : `${span.key}\0`;
+    }
+    return spans;
+  }
+
+  #limitWeights(spans: readonly WeightedKey[]): WeightedKey[] {
+    const weightMax = INDIVISIBLE_FRACTION_MAX * this.#sizeLimitBytes;
+    return spans.map(({ key, weight }) => ({ key, weight: Math.min(weight, weightMax) }));
   }
 
   /** Measures one span, and then sleeps. Returns the span's last key and size, or null if no key is left. */

@@ -17,6 +17,7 @@ import type { Shard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import type { SizeSplitCheck } from './by-size.js';
 import type { LoadMeter } from './load-meter.js';
+import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
 import type { SplitDecision } from './split-key.js';
 
 /**
@@ -45,6 +46,7 @@ export class ShardSplitMonitor {
   readonly #end: string;
   readonly #term: number;
   readonly #limits: SplitLimits;
+  readonly #queuePrefixOf: QueuePrefixLookup;
   readonly #loadCheck: LoadSplitCheck;
   readonly #sizeCheck: SizeSplitCheck | null;
   /** For each limit (size or load) that the shard exceeds, the reason why it has not been split. */
@@ -63,6 +65,8 @@ export class ShardSplitMonitor {
     this.#end = toLatin1(end);
     this.#term = replica.term;
     this.#limits = effectiveSplitLimits(deps.cluster.membership.conf.splitLimits);
+    const range = { group: replica.groupId, start: this.#start, end: this.#end };
+    this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
     const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
     this.#loadCheck = new LoadSplitCheck(meter, containsKey, deps.clock.now());
     this.#sizeCheck =
@@ -89,7 +93,7 @@ export class ShardSplitMonitor {
   async checkLoad(now: number): Promise<void> {
     const limit = this.#limits.load;
     if (limit === null || now - this.#loadCheck.periodStart < this.#periodMs) return;
-    await this.#applyDecision({ by: 'load', limit }, this.#loadCheck.endPeriod(now, limit));
+    await this.#applyDecision({ by: 'load', limit }, await this.#loadCheck.endPeriod(now, limit, this.#queuePrefixOf));
   }
 
   /** Returns whether `scanSize` should run. `estimate` is the shard's approximate size in bytes. */
@@ -118,7 +122,8 @@ export class ShardSplitMonitor {
     this.#lastSizeAttemptAt = this.#deps.clock.now();
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
-    const decision = reason === '' ? await this.#sizeCheck.measure(this.#start, () => this.isValid) : { reason };
+    const decision =
+      reason === '' ? await this.#sizeCheck.measure(this.#start, this.#queuePrefixOf, () => this.isValid) : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }

@@ -4,6 +4,10 @@ export interface WeightedKey {
   readonly weight: number;
 }
 
+export function totalWeight(keys: readonly WeightedKey[]): number {
+  return keys.reduce((sum, { weight }) => sum + weight, 0);
+}
+
 /** The decision for a shard that exceeds a limit: a split key, or the reason why it cannot be split. */
 export type SplitDecision = { readonly key: string } | { readonly reason: string };
 
@@ -22,7 +26,7 @@ export const MAX_DEVIATION = 0.25;
  * @param keys - Non-empty keys in ascending order.
  */
 export function findSplitKey(keys: readonly WeightedKey[]): string | undefined {
-  const total = keys.reduce((sum, { weight }) => sum + weight, 0);
+  const total = totalWeight(keys);
   let weightSoFar = 0;
   const candidates = keys.flatMap(({ key, weight }, i) => {
     weightSoFar += weight;

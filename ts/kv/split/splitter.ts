@@ -5,6 +5,7 @@
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
 // - load-meter.ts: counts and samples operations.
 // - split-key.ts: chooses the split key.
+// - queue-prefix.ts: finds the job queues that a split must not divide.
 
 import type { Clock } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
