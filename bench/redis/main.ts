@@ -18,7 +18,7 @@ import { waitUntilIdle } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
 import { findRedis } from './redis-programs.js';
-import { startEraftResp, startRedis } from './redis-system.js';
+import { startEraftResp, startRedis, toBenchSystem } from './redis-system.js';
 import {
   CONNECTIONS,
   PIPELINES,
@@ -60,9 +60,9 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
   const systems = [
     await startEraft(context, 'eraft', 1),
     await startEraft(context, 'eraft-3', 3),
-    await startEraftResp(context, programs, 'eraft-resp', 1),
-    await startEraftResp(context, programs, 'eraft-3-resp', 3),
-    await startRedis(context, programs),
+    toBenchSystem('eraft-resp', await startEraftResp(workspace, programs, 'eraft-resp', 1), logProgress),
+    toBenchSystem('eraft-3-resp', await startEraftResp(workspace, programs, 'eraft-3-resp', 3), logProgress),
+    toBenchSystem('redis', await startRedis(workspace, programs), logProgress),
   ];
   for (const system of systems) {
     await system.fill(options.keys);

@@ -21,7 +21,7 @@ const KEYS_PER_FILL_SCRIPT = 10_000;
 const PROBE_OPERATIONS = 20_000;
 const WARMUP_PIPELINE = 4;
 
-interface RespServer {
+export interface RespServer {
   readonly workspace: Workspace;
   readonly programs: RedisPrograms;
   readonly port: string;
@@ -33,10 +33,7 @@ interface RespServer {
  * iteration, before it replies to any of them. AOF rewriting, which by default starts whenever the file has doubled, is
  * disabled. This is the best case for Redis.
  */
-export async function startRedis(
-  { workspace, logProgress }: BenchContext,
-  programs: RedisPrograms,
-): Promise<RedisBenchSystem> {
+export async function startRedis(workspace: Workspace, programs: RedisPrograms): Promise<RespServer> {
   const dir = join(workspace.dir, 'redis');
   mkdirSync(dir);
   const port = String((await choosePorts(0, 1))[0]);
@@ -57,27 +54,23 @@ export async function startRedis(
   const fsyncPolicy = await runRedisCli(respServer, ['CONFIG', 'GET', 'appendfsync']);
   if (!fsyncPolicy.endsWith('always'))
     throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${fsyncPolicy}`);
-  return toBenchSystem('redis', respServer, logProgress);
+  return respServer;
 }
 
 /** Starts an eraft cluster, and targets the Redis listener of its leader. */
 export async function startEraftResp(
-  { workspace, logProgress }: BenchContext,
+  workspace: Workspace,
   programs: RedisPrograms,
-  name: SystemName,
+  name: string,
   nodes: number,
-): Promise<RedisBenchSystem> {
+): Promise<RespServer> {
   const cluster = await EraftCluster.start(workspace, { nodes, name, flags: ['--redis-listen', '127.0.0.1:0'] });
   const status = (await (await fetch(`http://${await cluster.leaderEndpoint()}/v1/status`)).json()) as ClusterStatus;
   const address = status.nodes.find(({ id }) => id === status.leader)?.redisAddress ?? '';
-  return toBenchSystem(
-    name,
-    { workspace, programs, port: address.split(':')[1] ?? '', pids: cluster.pids },
-    logProgress,
-  );
+  return { workspace, programs, port: address.split(':')[1] ?? '', pids: cluster.pids };
 }
 
-function toBenchSystem(
+export function toBenchSystem(
   name: SystemName,
   respServer: RespServer,
   logProgress: BenchContext['logProgress'],
