@@ -72,6 +72,7 @@ const GROUPS = {
 const REQUIREMENTS = {
   'backup/targets': ['rclone'],
   bench: ['Linux'],
+  'bench/collections': ['redis-server', 'redis-benchmark'],
   'checks/workflows': ['actionlint'],
   'cli/error-advice': ['Linux', 'gcc'],
   'cli/import-servers': ['etcd', 'redis-server'],
@@ -107,6 +108,7 @@ const REQUIREMENTS = {
   'console/bench-report': ['Chromium'],
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
+  'redis/python-queues': ['eraft-python'],
   'redis/packages': ['redis-cli'],
   'server/schemathesis': ['eraft-python'],
   'tls/chains': ['openssl'],

@@ -10,6 +10,9 @@ import { promisify } from 'node:util';
 import fastifyRateLimit from '@fastify/rate-limit';
 import KeyvRedis from '@keyv/redis';
 import { createAdapter } from '@socket.io/redis-adapter';
+import { createAdapter as createStreamsAdapter } from '@socket.io/redis-streams-adapter';
+import Bottleneck from 'bottleneck';
+import Bull from 'bull';
 import { createCache } from 'cache-manager';
 import { RedisStore as SessionStore } from 'connect-redis';
 import express from 'express';
@@ -22,10 +25,12 @@ import { Keyv } from 'keyv';
 import { RedisStore as LimitStore, type RedisReply } from 'rate-limit-redis';
 import { RateLimiterRedis } from 'rate-limiter-flexible';
 import { createClient, createSentinel } from 'redis';
-import { Server } from 'socket.io';
+import { Semaphore } from 'redis-semaphore';
+import { Server, type ServerOptions } from 'socket.io';
 import { io } from 'socket.io-client';
 import { createStorage } from 'unstorage';
 import redisDriver from 'unstorage/drivers/redis';
+import { pollUntil } from '../support/certificates.js';
 import { HOST as host } from '../support/redis.js';
 
 /** The cluster to which a package connects. */
@@ -43,7 +48,8 @@ export interface Target {
  */
 export type Workload = (name: string) => Promise<() => Promise<void>>;
 
-const Redlock = createRequire(import.meta.url)('redlock'); // The package has no type declarations.
+// These packages have no type declarations.
+const [Redlock, Ratelimiter] = ['redlock', 'ratelimiter'].map(createRequire(import.meta.url));
 const HOUR_MS = 3_600_000;
 /** The master name that Sentinel clients ask for. */
 const name = 'mymaster';
@@ -95,6 +101,24 @@ function rateLimitWorkload(statusOf: (user: string) => Promise<number>): Workloa
     assert.deepEqual([await statusOf(user), await statusOf(user)], [200, 200]);
     return async () => assert.equal(await statusOf(user), 429);
   };
+}
+
+/** Starts two Socket.IO servers that communicate through Redis, and connects a browser to the second one. */
+async function socketIoServers(
+  target: Target,
+  adapterOf: (redis: Redis, followerIndex: number) => ServerOptions['adapter'],
+) {
+  const start = async (followerIndex: number) => {
+    const [http, redis] = [createServer(), ioredis(target, followerIndex)];
+    const server = new Server(http, { adapter: adapterOf(redis, followerIndex) });
+    await redis.ping();
+    return { server, url: await listen(target, http) };
+  };
+  const [first, second] = [await start(0), await start(1)];
+  const browser = io(second.url, { transports: ['websocket'] });
+  target.addCleanup(() => browser.close());
+  await new Promise<void>((resolve) => browser.once('connect', resolve));
+  return { first: first.server, second: second.server, browser };
 }
 
 /** Maps the name of each package to a function that connects it and returns its workload. */
@@ -220,24 +244,82 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
   },
 
   async '@socket.io/redis-adapter'(target) {
-    const start = async (followerIndex: number) => {
-      const [http, subscriber] = [createServer(), ioredis(target, followerIndex)];
-      const server = new Server(http, { adapter: createAdapter(ioredis(target, followerIndex), subscriber) });
-      await subscriber.ping();
-      return { server, url: await listen(target, http) };
-    };
-    // Two Socket.IO servers that communicate through Redis. The first one must reach a browser connected to the second.
-    const [first, second] = [await start(0), await start(1)];
-    const browser = io(second.url, { transports: ['websocket'] }).on('news', (text, acknowledge) => acknowledge(text));
-    target.addCleanup(() => browser.close());
-    await new Promise<void>((resolve) => browser.once('connect', resolve));
+    const { first, browser } = await socketIoServers(target, (subscriber, followerIndex) =>
+      createAdapter(ioredis(target, followerIndex), subscriber),
+    );
+    browser.on('news', (text, acknowledge) => acknowledge(text));
     return async (text) => {
-      assert.deepEqual(await first.server.timeout(5_000).emitWithAck('news', text), [text]);
+      assert.deepEqual(await first.timeout(5_000).emitWithAck('news', text), [text]);
       return async () =>
         assert.deepEqual(
-          (await first.server.fetchSockets()).map(({ id }) => id),
+          (await first.fetchSockets()).map(({ id }) => id),
           [browser.id],
         );
+    };
+  },
+
+  ratelimiter(target) {
+    const db = ioredis(target);
+    return rateLimitWorkload(async (id) => {
+      const limiter = new Ratelimiter({ db, id, max: 2, duration: HOUR_MS });
+      return (await promisify(limiter.get.bind(limiter))()).remaining > 0 ? 200 : 429;
+    });
+  },
+
+  'redis-semaphore'(target) {
+    const redis = ioredis(target);
+    const options = { lockTimeout: HOUR_MS, refreshInterval: 0, acquireAttemptsLimit: 1 };
+    return rateLimitWorkload(async (key) => ((await new Semaphore(redis, key, 2, options).tryAcquire()) ? 200 : 429));
+  },
+
+  bottleneck(target) {
+    const connection = new Bottleneck.IORedisConnection({ client: ioredis(target) });
+    connection.on('error', ignore);
+    target.addCleanup(() => connection.disconnect(/* flush */ false));
+    return async (id) => {
+      const limiter = new Bottleneck({ connection, id, maxConcurrent: 1, reservoir: 5 });
+      limiter.on('error', ignore);
+      target.addCleanup(() => limiter.disconnect(/* flush */ false));
+      assert.equal(await limiter.schedule(async () => id), id);
+      assert.equal(await limiter.currentReservoir(), 4);
+      return async () => assert.equal(await limiter.currentReservoir(), 4);
+    };
+  },
+
+  bull(target) {
+    // A job whose delivery was lost with the leader is run again once it counts as stalled.
+    const settings = { stalledInterval: 1_000, lockDuration: 5_000, maxStalledCount: 100 };
+    const redis = { ...ioredisOptions(target), maxRetriesPerRequest: null, enableReadyCheck: false };
+    const createClient = () => {
+      const client = new Redis(redis).on('error', ignore);
+      target.addCleanup(() => client.disconnect());
+      return client;
+    };
+    const queue = new Bull<{ text: string }>('texts', { createClient, settings }).on('error', ignore);
+    queue.process(async ({ data }) => data.text.toUpperCase()).catch(ignore);
+    target.addCleanup(() => queue.close());
+    return async (text) => {
+      const job = await queue.add({ text });
+      assert.equal(await job.finished(), text.toUpperCase());
+      return async () => assert.equal(await job.getState(), 'completed');
+    };
+  },
+
+  async '@socket.io/redis-streams-adapter'(target) {
+    const { first, second, browser } = await socketIoServers(target, (redis, followerIndex) => {
+      // The adapter's further connections need an error listener and a clean-up too.
+      redis.duplicate = () => ioredis(target, followerIndex);
+      return createStreamsAdapter(redis, { channelPrefix: 'streams' });
+    });
+    for (const server of [first, second]) target.addCleanup(() => server.of('/').adapter.close());
+    const received = new Set<string>();
+    browser.on('news', (text) => received.add(text));
+    // The second server misses the messages before its first XREAD, and none after it.
+    await pollUntil(() => first.emit('news', 'first') && received.size > 0);
+    return async (text) => {
+      first.emit('news', text);
+      await pollUntil(() => received.has(text));
+      return async () => assert.ok(received.delete(text));
     };
   },
 };
