@@ -124,7 +124,7 @@ test('each acknowledged job completes once, through leader crashes, splits and m
     // Node 3 gets the queue from a snapshot, and then serves it.
     async () => await client.cluster.move((await ordersShard()).id, [1, 2], { force: true }),
     async () => await client.cluster.move((await ordersShard()).id, [1, 2, 3]),
-    async () => await client.cluster.lead((await ordersShard()).id, 3),
+    async () => await client.cluster.lead(3, { shard: (await ordersShard()).id }),
     () => restart(3),
     () => addFlow(),
   ];

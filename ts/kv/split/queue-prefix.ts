@@ -75,6 +75,6 @@ async function readTypes(
   const frame = buffer.encodeFrame(CONSISTENCY.linearizable, READ_FLAG.noValues, /* minRevision */ 0);
   stampRequest(frame, FRAME.read, /* requestId */ 0, /* deadlineMs */ 0, group);
   const { entries } = decodeReadResult(await client.request(frame, FRAME.readReply, copyBody));
-  for (const key of shardKeys) if (entries.next() && entries.present) types.set(key, entries.type ?? 'string');
+  for (const key of shardKeys) if (entries.next() && entries.present) types.set(key, entries.collection ?? 'string');
   return types;
 }
