@@ -153,9 +153,11 @@ impl ScriptHost for Script<'_, '_> {
 
 impl Script<'_, '_> {
     fn run_command(&mut self, args: &[Value<'_>]) -> RedisResult {
-        let Some(argv) = args.iter().map(Value::as_bytes).collect::<Option<Vec<_>>>() else {
+        let mut argv = Vec::with_capacity(args.len());
+        argv.extend(args.iter().map_while(Value::as_bytes));
+        if argv.len() < args.len() {
             return command_error("Lua redis lib command arguments must be strings or integers");
-        };
+        }
         let argv: Vec<&[u8]> = argv.iter().map(|arg| &**arg).collect();
         self.charge(argv.iter().map(|arg| arg.len()).sum())?;
         let [name, args @ ..] = &argv[..] else {

@@ -63,7 +63,10 @@ function tostring(value)
   return labels[value]
 end
 
-function unpack(list, from, to) return raw_unpack(list, integer(from, 1), integer(to or #list)) end
+function unpack(list, from, to)
+  if from == nil and to == nil then return raw_unpack(list) end
+  return raw_unpack(list, integer(from, 1), integer(to or #list))
+end
 function string.rep(part, times) return rep(part, integer(times)) end
 function string.format(template, ...) return host('format', text(template), ...) end
 

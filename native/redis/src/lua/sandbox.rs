@@ -157,7 +157,13 @@ impl Sandbox {
                 lua_call(lua, 0, 0);
             }
             // Error messages show the prelude's source name as "library".
+            let before_prelude = (*callback_state).arena.image();
             assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
+            // Drop the compiler's garbage, as in `compact`.
+            let bytecode =
+                dump(lua, (*callback_state).arena.used_bytes()).expect("the prelude is small");
+            (*callback_state).arena.restore(&before_prelude);
+            assert_eq!(compile(lua, &bytecode, c""), 0);
             // The prelude's two arguments: its `host` function, and the value of `cjson.null`.
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
@@ -202,6 +208,7 @@ impl Sandbox {
                 let message = CStr::from_ptr(lua_tostring(self.lua, -1)).to_string_lossy();
                 return command_error(format!("{COMPILE_ERROR}: {message}"));
             }
+            let cost = cost + self.compact(cost, host)?;
             if self.compiled_bytes > COMPILED_BYTES_MAX {
                 (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
             }
@@ -210,6 +217,34 @@ impl Sandbox {
                 .insert(key.to_vec(), ((*self.callback_state).arena.image(), cost));
         }
         Ok(())
+    }
+
+    /// Removes the compiler's garbage from the arena, which is copied before every run, by loading
+    /// the script's bytecode into a fresh interpreter. Returns the cost.
+    ///
+    /// # Safety
+    /// The compiled script must be on top of the stack.
+    unsafe fn compact(
+        &mut self,
+        compile_cost: usize,
+        host: &mut dyn ScriptHost,
+    ) -> RedisResult<usize> {
+        // SAFETY: the interpreter is not running, and the bytecode is the compiler's own output.
+        unsafe {
+            // Bytecode repeats names in each function that uses them, so it can be much larger than
+            // the script. The limit keeps this work within what has been charged.
+            let Some(bytecode) = dump(self.lua, compile_cost) else {
+                return Ok(0);
+            };
+            let uncompacted = (*self.callback_state).arena.image();
+            (*self.callback_state).arena.restore(&self.initial_image);
+            let (status, cost) = self.run_metered(host, |lua| compile(lua, &bytecode, c""))?;
+            // The loader has limits of its own.
+            if status != 0 {
+                (*self.callback_state).arena.restore(&uncompacted);
+            }
+            Ok(cost)
+        }
     }
 
     /// Runs the script. Must directly follow `load`.
@@ -312,6 +347,31 @@ unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
     unsafe { luaL_loadbuffer(lua, code.as_ptr().cast(), code.len(), name.as_ptr()) }
 }
 
+/// Returns the bytecode of the function on top of the stack, unless it exceeds `bytes_max`.
+unsafe fn dump(lua: *mut lua_State, bytes_max: usize) -> Option<Vec<u8>> {
+    unsafe extern "C-unwind" fn append(
+        _: *mut lua_State,
+        bytes: *const c_void,
+        length: usize,
+        output: *mut c_void,
+    ) -> i32 {
+        // SAFETY: `dump` passes its `output`, and Lua passes `length` valid bytes.
+        unsafe {
+            let (bytecode, bytes_max) = &mut *output.cast::<(Vec<u8>, usize)>();
+            if length > 0 {
+                bytecode.extend_from_slice(std::slice::from_raw_parts(bytes.cast(), length));
+            }
+            (bytecode.len() > *bytes_max).into()
+        }
+    }
+    let mut output = (Vec::new(), bytes_max);
+    // SAFETY: dumping allocates nothing in Lua, and raises no error.
+    let status = unsafe {
+        lua_dump(lua, append, (&raw mut output).cast(), /* strip */ 0)
+    };
+    (status == 0).then_some(output.0)
+}
+
 unsafe extern "C" fn allocate(
     callback_state: *mut c_void,
     block: *mut c_void,
@@ -357,11 +417,11 @@ unsafe fn dispatch_host_call(lua: *mut lua_State, callback_state: *mut CallbackS
         let outcome = (*running.cast::<RunningScript<'_>>()).charge_and_run(
             &(*callback_state).arena,
             |host| {
-                let read = |stack_index| Value::read(lua, stack_index, DEPTH_MAX, host);
-                match &(1..=lua_gettop(lua))
-                    .map(read)
-                    .collect::<RedisResult<Vec<_>>>()?[..]
-                {
+                let mut values = Vec::with_capacity(lua_gettop(lua) as usize);
+                for stack_index in 1..=lua_gettop(lua) {
+                    values.push(Value::read(lua, stack_index, DEPTH_MAX, host)?);
+                }
+                match &values[..] {
                     [Value::Text(name), args @ ..] => host.call(name, args),
                     _ => script_error("no such function"),
                 }

@@ -124,7 +124,17 @@ impl<'l> Value<'l> {
                 Value::Number(number) => lua_pushnumber(lua, *number),
                 Value::Text(text) => lua_pushlstring_(lua, text.as_ptr().cast(), text.len()),
                 Value::Table(pairs) => {
-                    lua_newtable(lua);
+                    // Reserving the array part avoids a rehash each time that it would double.
+                    let array_part = pairs
+                        .iter()
+                        .zip(1..)
+                        .take_while(|(pair, index)| match pair {
+                            (_, Value::Nil) => false,
+                            (key, _) => {
+                                matches!(key, Value::Number(key) if *key == f64::from(*index))
+                            }
+                        });
+                    lua_createtable(lua, array_part.count() as i32, 0);
                     for (key, value) in pairs {
                         key.push(lua);
                         value.push(lua);
