@@ -2,6 +2,7 @@
 
 use super::Reply;
 
+#[derive(Debug)]
 pub enum RedisError {
     /// This command failed and changed nothing. A transaction continues, and a script may catch the
     /// error.

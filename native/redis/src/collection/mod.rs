@@ -13,6 +13,8 @@
 //! Assumes: a command that has changed a collection either saves it or aborts its request.
 
 mod node;
+#[cfg(test)]
+mod tests;
 mod tree;
 
 use std::ops::Range;

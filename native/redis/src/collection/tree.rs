@@ -244,12 +244,12 @@ impl TreeWriter<'_> {
             return Ok(Some((parent.entry.clone(), Vec::new())));
         }
         if new_bytes > PAGE_SPLIT_BYTES.max(old_bytes) {
-            let node = edited(self.pages.node(self.root, step.page)?, edit)?;
+            let old_node = self.read(page)?;
             let siblings = self.pages.node(self.root, parent.page)?;
             let entry = node::entries_from(siblings, parent.entry.start).next();
             let separator = entry.ok_or(MALFORMED)?.key.to_vec();
-            self.count_bytes(old_bytes, 0);
-            let entries = self.write_parts(&node, Some((page, &separator)), growth)?;
+            let node = edited(&old_node, edit)?;
+            let entries = self.write_parts(&node, &separator, Some((page, &old_node)), growth)?;
             return Ok(Some((parent.entry.clone(), entries)));
         }
         let Pages { keys, key } = &mut self.pages;
@@ -261,21 +261,32 @@ impl TreeWriter<'_> {
         }
     }
 
-    /// Writes a node as one or more pages, and returns their entries for the parent. `first` has the
-    /// page and the separator of the first part, if the node already has them.
+    /// Writes a node as one or more pages, and returns their entries for the parent. `stored` has
+    /// the node's page and its bytes before the edit, unless it was the root.
     fn write_parts(
         &mut self,
         node: &[u8],
-        mut first: Option<(u64, &[u8])>,
+        first_separator: &[u8],
+        stored: Option<(u64, &[u8])>,
         growth: Growth,
     ) -> RedisResult<Vec<u8>> {
         let mut entries = Vec::new();
-        for (separator, part) in node::split(node, PAGE_SPLIT_BYTES, growth) {
-            let (page, separator) = first
-                .take()
-                .map_or_else(|| (self.allocate(), separator), |first| first);
-            self.write(page, &part)?;
-            node::push_child(&mut entries, separator, &part, page);
+        let parts = node::split(node, PAGE_SPLIT_BYTES, growth);
+        // A push beside a full page or a large item leaves that page as it is.
+        let unchanged = stored.and_then(|(_, old)| parts.iter().position(|(_, part)| part == old));
+        for (index, (separator, part)) in parts.iter().enumerate() {
+            let reused = stored.filter(|_| index == unchanged.unwrap_or(0));
+            let (page, old) = reused.unwrap_or_else(|| (self.allocate(), &[]));
+            if unchanged != Some(index) {
+                self.count_bytes(old.len(), 0);
+                self.write(page, part)?;
+            }
+            let separator = if index == 0 {
+                first_separator
+            } else {
+                separator
+            };
+            node::push_child(&mut entries, separator, part, page);
         }
         Ok(entries)
     }
@@ -308,7 +319,11 @@ impl TreeWriter<'_> {
         while self.root.node.len() > root_bytes_max(&self.root.node) {
             let old_root = std::mem::take(&mut self.root.node);
             let height = node::height(&old_root).checked_add(1).ok_or(MALFORMED)?;
-            self.root.node = [vec![height], self.write_parts(&old_root, None, growth)?].concat();
+            self.root.node = [
+                vec![height],
+                self.write_parts(&old_root, &[], None, growth)?,
+            ]
+            .concat();
         }
         Ok(())
     }
