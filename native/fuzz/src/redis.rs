@@ -7,9 +7,12 @@
 //! indirectly: `json::decode`, `parse_number` and `parse_set_options`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use eraft_redis::internals::{Value, call_library, literal_prefix, matches};
-use eraft_redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisResult, Reply, Request};
+use eraft_redis::{
+    BUDGET_EXCEEDED, Entry, Event, KeyAccess, MALFORMED, RedisResult, Reply, Request, ValueType,
+};
 
 use crate::decoder::{Decoder, Target, text_samples};
 
@@ -43,6 +46,13 @@ pub(crate) const REDIS: Target = &[
         || text_samples(&[r#"{"a":[1,-2.5e3,null],"\u00e9":true}"#, r#"[{},"x\n"]"#]),
         fuzz_json,
     ),
+    Decoder::new(
+        "cmsgpack",
+        || vec![b"\x93\x01\xc0\x81\xa1a\xd1\xff\x38\xca\x3f\xc0\0\0\xc4\x01x".into()],
+        fuzz_msgpack,
+    ),
+    Decoder::new("collection", collection_samples, fuzz_collection)
+        .with_base_allowance(4 * COLLECTION_BUDGET),
 ];
 /// Needs extra memory because the sandbox caches compiled scripts.
 pub(crate) const SCRIPT: Decoder =
@@ -75,6 +85,36 @@ const COMMANDS: &[&str] = &[
     "time",
 ];
 
+const COLLECTION_BUDGET: usize = 64 * 1024;
+/// For each type, the commands that add an element to the key `c`, and commands to run on that key.
+/// `#` stands for the element's number, and `@` for its padding.
+const COLLECTION_COMMANDS: &[(&str, &str)] = &[
+    (
+        "hset c #@ #",
+        "hset c 1 x 9 y,hdel c 1 2,hgetall c,hincrby c 1 2,hscan c 0 count 2,hrandfield c -3 withvalues",
+    ),
+    (
+        "rpush c #@",
+        "lpush c x,rpop c 3,lset c 2 x,ltrim c 1 -2,lrem c -1 2,lpos c 2 rank -1,lmove c c left right,\
+      lmpop 1 c left count 2,linsert c before 2 x,rename c d,del c",
+    ),
+    (
+        "sadd c #@",
+        "sadd c 7 x,spop c 3,srandmember c 2,smove c d 1,sunionstore c c d,sintercard 2 c c limit 2",
+    ),
+    (
+        "zadd c # #@",
+        "zadd c gt ch 5 1,zpopmax c 3,zrevrank c 2,zrange c 3 (1 byscore rev limit 1 2,zlexcount c [1 +,\
+      zremrangebyrank c 1 2,zscan c 0,zinterstore d 2 c c weights 1 2 aggregate max",
+    ),
+    (
+        "xadd c #-1 f v@,xgroup create c g 0,xreadgroup group g a streams c >",
+        "xadd c maxlen ~ 2 * f v,xtrim c minid 3,xdel c 2-1,xrevrange c + (1-1 count 2,xread streams c 1,xack c g 1-1,\
+      xreadgroup group g a streams c 0,xpending c g,xpending c g - + 5 a,xclaim c g b 0 1-1 force,xautoclaim c g b 0 0,\
+      xgroup delconsumer c g a,xgroup destroy c g,xinfo stream c full,xinfo groups c,xinfo consumers c g,xsetid c 9-9",
+    ),
+];
+
 const SCRIPTS: &[&str] = &[
     "return {redis.call('incr', KEYS[1]), ARGV[1], redis.pcall('get')}",
     "#!lua flags=no-writes\nredis.setresp(3) return {map={a=true}}",
@@ -88,16 +128,68 @@ const SCRIPTS: &[&str] = &[
 /// because a script keeps the writes that it made before an error. Returns true unless the reply is
 /// an error, whose encoding starts with `-`.
 fn fuzz_command(bytes: &mut [u8]) -> bool {
-    let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
-    let mut keys = MockKeys::with_budget(4 * 1024);
+    run_command(&mut MockKeys::with_budget(4 * 1024), bytes)
+}
+
+fn run_command(keys: &mut MockKeys, command: &[u8]) -> bool {
+    let args: Vec<&[u8]> = command.split(|&byte| byte == b' ').collect();
+    let before = (keys.written.clone(), keys.pages.clone());
     match eraft_redis::run(&mut keys.request(), args[0], &args[1..]) {
         Ok(Reply::Error(_)) if !args[0].eq_ignore_ascii_case(b"eval") => {
-            assert!(keys.written.is_empty())
+            assert!(keys.written == before.0 && keys.pages == before.1)
         }
         Ok(reply) => return !encode_resp3(&reply).starts_with(b"-"),
         Err(_) => {}
     }
     false
+}
+
+/// Separates the parts of an input of `fuzz_collection`.
+const PART_SEPARATOR: u8 = 0xf5;
+
+/// Runs a command on a collection that may be malformed. The input's parts are the command, the
+/// type, the header and the pages.
+fn fuzz_collection(bytes: &mut [u8]) -> bool {
+    let parts: Vec<&[u8]> = bytes.split(|&byte| byte == PART_SEPARATOR).collect();
+    let [command, &[value_type], header, ref pages @ ..] = parts[..] else {
+        return false;
+    };
+    let Some(value_type) = ValueType::from_u8(value_type) else {
+        return false;
+    };
+    let mut keys = MockKeys::with_budget(COLLECTION_BUDGET);
+    keys.written
+        .insert("c".into(), Some((value_type, header.into(), None)));
+    for (number, page) in (0..).zip(pages) {
+        keys.pages.insert(("c".into(), number), page.to_vec());
+    }
+    run_command(&mut keys, command)
+}
+
+/// Returns each command with an inline collection, and with one that has pages.
+fn collection_samples() -> Vec<Vec<u8>> {
+    let mut samples = Vec::new();
+    for (additions, commands) in COLLECTION_COMMANDS {
+        for padding in [String::new(), "x".repeat(260)] {
+            let mut keys = MockKeys::with_budget(usize::MAX);
+            for number in ["1", "2", "3", "4"] {
+                for addition in additions
+                    .replace('#', number)
+                    .replace('@', &padding)
+                    .split(',')
+                {
+                    run_command(&mut keys, addition.as_bytes());
+                }
+            }
+            let (value_type, header, _) = keys.find(b"c").expect("elements were added");
+            for command in commands.split(',') {
+                let mut parts = vec![command.into(), vec![value_type as u8], header.clone()];
+                parts.extend(keys.pages.values().cloned());
+                samples.push(parts.join(&PART_SEPARATOR));
+            }
+        }
+    }
+    samples
 }
 
 /// Runs a script twice and checks that the results are identical. The second run finds the script
@@ -141,13 +233,21 @@ fn fuzz_lua_pattern(bytes: &mut [u8]) -> bool {
 }
 
 fn fuzz_json(text: &mut [u8]) -> bool {
+    fuzz_codec(text, b"decode", b"encode")
+}
+
+fn fuzz_msgpack(bytes: &mut [u8]) -> bool {
+    !bytes.is_empty() && fuzz_codec(bytes, b"unpack", b"pack")
+}
+
+fn fuzz_codec(text: &[u8], decode: &[u8], encode: &[u8]) -> bool {
     let call = |name: &[u8], args: &[Value<'_>]| {
         call_library(&mut MockKeys::with_budget(4 * 1024).request(), name, args)
     };
-    let Ok(value) = call(b"decode", &[Value::text(text)]) else {
+    let Ok(value) = call(decode, &[Value::text(text)]) else {
         return false;
     };
-    let round_trip = call(b"encode", &value).and_then(|text| call(b"decode", &text));
+    let round_trip = call(encode, &value).and_then(|text| call(decode, &text));
     // The round trip may exceed the budget (`RedisError::Abort`), but must not fail in any other
     // way.
     assert!(!matches!(
@@ -171,13 +271,16 @@ fn encode_resp3(reply: &Reply) -> Vec<u8> {
     out
 }
 
-/// A value and its expiry time.
-type MockEntry = (Vec<u8>, Option<u64>);
+/// A value with its type and its expiry time.
+type MockEntry = (ValueType, Vec<u8>, Option<u64>);
+
+const PAGE_COST: usize = 128;
 
 /// A mock store. Initially, key `a` holds a string and key `n` holds a number with a TTL.
 struct MockKeys {
     /// The keys that were changed. `None` marks a deletion.
     written: BTreeMap<Vec<u8>, Option<MockEntry>>,
+    pages: BTreeMap<(Vec<u8>, u64), Vec<u8>>,
     /// The remaining amount of work that the request may do, in bytes copied.
     budget: usize,
 }
@@ -186,6 +289,7 @@ impl MockKeys {
     fn with_budget(budget: usize) -> MockKeys {
         MockKeys {
             written: BTreeMap::new(),
+            pages: BTreeMap::new(),
             budget,
         }
     }
@@ -195,6 +299,7 @@ impl MockKeys {
             keys: self,
             // An arbitrary Unix time. Expiry uses a separate clock, `now`.
             received_at_ms: 1_000,
+            resp3: false,
             database: 0,
         }
     }
@@ -202,8 +307,8 @@ impl MockKeys {
     fn find(&self, key: &[u8]) -> Option<MockEntry> {
         match (self.written.get(key), key) {
             (Some(written), _) => written.clone(),
-            (_, b"a") => Some(("text".into(), None)),
-            (_, b"n") => Some(("7".into(), Some(9_000))),
+            (_, b"a") => Some((ValueType::String, "text".into(), None)),
+            (_, b"n") => Some((ValueType::String, "7".into(), Some(9_000))),
             _ => None,
         }
     }
@@ -215,7 +320,8 @@ impl KeyAccess for MockKeys {
     }
 
     fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
-        Ok(self.find(key).map(|(value, expires)| Entry {
+        Ok(self.find(key).map(|(value_type, value, expires)| Entry {
+            value_type,
             value,
             revision: 1,
             expires,
@@ -228,12 +334,57 @@ impl KeyAccess for MockKeys {
         Ok(keys)
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, _: Event) -> RedisResult<()> {
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()> {
+        self.put_collection(key, ValueType::String, value, expires, event)
+    }
+
+    fn put_collection(
+        &mut self,
+        key: &[u8],
+        value_type: ValueType,
+        value: &[u8],
+        expires: Option<u64>,
+        _: Event,
+    ) -> RedisResult<()> {
         assert!(!key.is_empty() && expires.is_none_or(|expires_at| expires_at > self.now()));
         self.charge(value.len())?;
         self.written
-            .insert(key.into(), Some((value.into(), expires)));
+            .insert(key.into(), Some((value_type, value.into(), expires)));
         Ok(())
+    }
+
+    fn page(&mut self, key: &[u8], number: u64) -> RedisResult<&[u8]> {
+        let id = (key.into(), number);
+        self.charge(PAGE_COST + self.pages.get(&id).map_or(0, Vec::len))?;
+        Ok(self.pages.get(&id).map_or(&[], |page| page))
+    }
+
+    fn put_page(&mut self, key: &[u8], number: u64, bytes: &[u8]) -> RedisResult<()> {
+        self.pages.insert((key.into(), number), bytes.into());
+        self.charge(PAGE_COST + bytes.len())
+    }
+
+    fn splice_page(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        range: Range<usize>,
+        bytes: &[u8],
+    ) -> RedisResult<()> {
+        let page = self.page(key, number)?;
+        let after = page.get(range.end..).ok_or(MALFORMED)?;
+        let page = [&page[..range.start], bytes, after].concat();
+        self.put_page(key, number, &page)
+    }
+
+    fn random_seed(&self) -> u64 {
+        1
     }
 
     fn delete(&mut self, key: &[u8], _: Event) -> RedisResult<()> {
@@ -243,8 +394,8 @@ impl KeyAccess for MockKeys {
     }
 
     fn set_expiry(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> RedisResult<()> {
-        let (value, _) = self.find(key).expect("the key must exist");
-        self.put(key, &value, expires, event)
+        let (value_type, value, _) = self.find(key).expect("the key must exist");
+        self.put_collection(key, value_type, &value, expires, event)
     }
 
     fn publish(&mut self, _: &[u8], message: &[u8]) -> RedisResult<()> {
