@@ -4,7 +4,13 @@
 //! regardless of the input's size.
 //!
 //! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
-//! indirectly: `json::decode`, `parse_number` and `parse_set_options`.
+//! indirectly: `json::decode`, `parse_number`, `parse_database` and `parse_set_options`.
+//!
+//! `fuzz_collection` covers the stored formats (collection/mod.rs, node.rs, members.rs,
+//! score_index.rs, stream.rs, group.rs, `parse_header`, `decode_score`, `Pending::decode`) and the
+//! arguments (`MultiPop::parse`, `Query::parse`, `Limits::parse`, `RangeQuery::parse`,
+//! `AddOptions::parse`, `TrimOptions::parse`, `Read::parse`, `parse_group_options`, `parse_id`,
+//! `parse_ids`, `parse_id_range`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
