@@ -389,7 +389,7 @@ impl KeyAccess for MockKeys {
         self.put_page(key, number, &page)
     }
 
-    fn random_seed(&self) -> u64 {
+    fn random_seed(&mut self) -> u64 {
         1
     }
 

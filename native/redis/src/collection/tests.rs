@@ -64,7 +64,7 @@ impl KeyAccess for MemoryKeys {
     fn now(&self) -> u64 {
         unreachable!()
     }
-    fn random_seed(&self) -> u64 {
+    fn random_seed(&mut self) -> u64 {
         unreachable!()
     }
     fn list(&mut self, _: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
