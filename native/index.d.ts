@@ -378,7 +378,7 @@ export declare class Engine {
   readChanges(group: number, tag: number, request: Uint8Array): void
   /**
    * Adds up the sizes of keys and values from the key `first` on, until the total reaches about
-   * `bytes`. The response with `tag` holds the total and the number of keys, each as a u32, and
+   * `bytes`. The response with `tag` holds the total as a u64, the number of keys as a u32, and
    * then the last key counted. The response is empty if there are no keys from `first` on.
    */
   measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void
@@ -387,6 +387,13 @@ export declare class Engine {
    * arrives through `takeResponses` with `tag`. The response is empty if there are none.
    */
   findExpired(group: number, tag: number, keysWanted: number): void
+  /**
+   * Starts a step of the search for pages that no Redis collection refers to. The response
+   * arrives through `takeResponses` with `tag`.
+   */
+  findUnreferencedPages(group: number, tag: number, cursor: Uint8Array): void
+  /** Returns false only if the group's applied state has no pages of Redis collections. */
+  mayHavePages(group: number): boolean
   /**
    * Returns a time before which no key of the group expires, or Infinity if no key has a TTL.
    * The time is in log time, the replicated clock that log entries carry.

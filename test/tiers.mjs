@@ -31,6 +31,7 @@ const GROUPS = {
       'state-machine/simulation',
       'kv/upgrades',
       'kv/incremental-backups',
+      'scenarios/collection-pages',
       'kv/backup-schedule',
       'scenarios/continuous-backup',
     ],

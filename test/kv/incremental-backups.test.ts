@@ -35,7 +35,7 @@ const STORAGE = { segmentBytes: 256 * KiB, tailBytes: 64 * KiB, cacheBytes: 1 * 
 /** Long enough that no key expires while a restored node is running. */
 const LONG_TTL_MS = 3_600_000;
 /** The first byte of a row's key. */
-const [GROUP, DATA, TIMER] = ['\x02', '\x03', '\x04'];
+const [GROUP, DATA, TIMER, PAGE] = ['\x02', '\x03', '\x04', '\x06'];
 
 async function collect(stream: ByteStream): Promise<Buffer> {
   const pieces = [];
@@ -81,7 +81,7 @@ class Chain {
     assert.deepEqual(comparable(rows), comparable(await restoredRows(this.fulls[to] ?? '')));
     for (const [key, value] of rows) {
       assert.ok(!key.startsWith(`${GROUP}h`), 'a session has survived');
-      const hasTtl = key.startsWith(DATA) && value.startsWith('02');
+      const hasTtl = key.startsWith(DATA) && value[1] === '2';
       assert.ok(!hasTtl || rows.has(TIMER + key.slice(1)), `${key} has no timer`);
     }
     return rows;
@@ -89,7 +89,9 @@ class Chain {
 }
 
 function comparable(rows: Map<string, string>): [string, string][] {
-  return [...rows].filter(([key]) => [DATA, `${GROUP}i`, `${GROUP}users`].some((prefix) => key.startsWith(prefix)));
+  return [...rows].filter(([key]) =>
+    [DATA, PAGE, `${GROUP}i`, `${GROUP}users`].some((prefix) => key.startsWith(prefix)),
+  );
 }
 
 function restore(full: string, dir: string, options: RestoreChainOptions): Promise<void> {
@@ -159,6 +161,39 @@ test('a chain equals a full backup under random writes, splits, restarts and a n
     await chain.addPoint(4);
     for (const to of [1, 2, 4, 6]) assert.ok((await chain.assertEqualsFull(0, to)).size > 5);
     await chain.assertEqualsFull(3, 5);
+  }));
+
+test('a chain replays the page edits of collections, across a split and reclamation', () =>
+  withTempDir(async (root) => {
+    await using harness = await ShardedHarness.open({ seed: 4501, nodes: 1, splits: '' });
+    const kv = harness.textKv;
+    const chain = new Chain(harness, join(root, 'chain'));
+    const text = (): string => `${harness.randomInt(200)}`.repeat(40);
+    const writeAll = () => [
+      harness.client.redis('HSET', 'hash', text(), text(), text(), text()),
+      harness.client.redis('HDEL', 'hash', text()),
+      harness.client.redis('ZADD', 'zset', harness.randomInt(100), text()),
+      harness.client.redis('RPUSH', 'list', text(), text()),
+      harness.client.redis('LPOP', 'list'),
+    ];
+    const steps: (() => Promise<unknown>)[] = [
+      () => kv.touch('hash', LONG_TTL_MS),
+      () => harness.cluster.split('m', { force: true }),
+      () => kv.delete('list'),
+      () => harness.client.redis('RENAME', 'zset', 'renamed'),
+      () => kv.touch('renamed', LONG_TTL_MS),
+    ];
+    for (const step of steps) {
+      await harness.runUntilDone(Promise.all(Array.from({ length: 80 }, writeAll).flat()));
+      await harness.runUntilDone(step());
+      // A restored node would reclaim unreferenced pages in real time, so none may be left.
+      await harness.runFor(5_000);
+      await chain.addPoint();
+    }
+    for (const to of [2, 4]) {
+      const rows = await chain.assertEqualsFull(0, to);
+      assert.ok([...rows.keys()].filter((key) => key.startsWith(PAGE)).length > 50);
+    }
   }));
 
 test('a chain has the committed writes to keys that are still locked', () =>

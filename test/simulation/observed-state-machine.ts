@@ -77,6 +77,15 @@ export class ObservedStateMachine implements StateMachine {
     this.#observer.onWorkQueued();
   }
 
+  mayHavePages(group: number): boolean {
+    return this.#inner.mayHavePages(group);
+  }
+
+  findUnreferencedPages(group: number, tag: number, cursor: Uint8Array): void {
+    this.#inner.findUnreferencedPages(group, tag, cursor);
+    this.#observer.onWorkQueued();
+  }
+
   nextExpiry(group: number): number {
     return this.#inner.nextExpiry(group);
   }

@@ -22,7 +22,12 @@ const ITEM_HEADER_BYTES = 24;
  * The kinds of command whose batch is accepted even if their key is locked. `retainChanges` makes a shard record its
  * changes for watches.
  */
-const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
+const NEVER_BLOCKED_KINDS: readonly number[] = [
+  COMMAND.expire,
+  COMMAND.reclaimPages,
+  COMMAND.retainChanges,
+  COMMAND.resolve,
+];
 
 /** Read set items with this state or a higher one are gaps: locked ranges, whose end is in the item's value. */
 const GAP_STATE = 4;

@@ -77,6 +77,7 @@ import { BlockedRequests } from './locks/blocked-requests.js';
 import { LockQueue } from './locks/lock-queue.js';
 import { measureSpan } from './measure-span.js';
 import type { NodeSettings } from './node-options.js';
+import { PageReclaimer } from './page-reclaimer.js';
 import { type PendingRequest, RequestBudget } from './pending-request.js';
 import { CachedReads } from './reads/cached-reads.js';
 import { LeasedReads } from './reads/leased-reads.js';
@@ -165,6 +166,7 @@ export class KvService implements MultiRaftService {
   readonly #forwarder: Forwarder;
   readonly #router: Router;
   readonly #client: InternalClient;
+  readonly #pageReclaimer: PageReclaimer;
   readonly #dispatcher: LeaderDispatcher;
   readonly #handshakes: HandshakeHandler;
   readonly #peerRequesters: PeerRequesters;
@@ -217,6 +219,7 @@ export class KvService implements MultiRaftService {
     this.#forwarder = forwarder;
     this.#router = router;
     this.#client = client;
+    this.#pageReclaimer = new PageReclaimer({ tags, turns, stateMachine, clock, client });
     this.#dispatcher = dispatcher;
     this.#handshakes = new HandshakeHandler({ cluster, metaReplica, clock, router, leaders, inflightBatchesMax });
 
@@ -712,6 +715,7 @@ export class KvService implements MultiRaftService {
         leaderHints,
         meter,
         expiry,
+        pageReclaimer: this.#pageReclaimer,
         dispatcher,
         results,
         createChangeFeed,

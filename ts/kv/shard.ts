@@ -3,6 +3,7 @@ import type { PendingRecord } from '../multiraft/log/staging.js';
 import type { ReplicaHandle, ReplicaListener } from '../multiraft/replica-handle.js';
 import type { KeyExpiry } from './expiry.js';
 import type { BlockedRequests } from './locks/blocked-requests.js';
+import type { PageReclaimer } from './page-reclaimer.js';
 import type { PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ReadRoutePublisher } from './reads/read-routes.js';
@@ -24,6 +25,7 @@ interface ShardDeps {
   readonly leaderHints: LeaderHints;
   readonly meter: LoadMeter;
   readonly expiry: KeyExpiry;
+  readonly pageReclaimer: PageReclaimer;
   readonly dispatcher: LeaderDispatcher;
   readonly results: ResultDispatcher;
   readonly createChangeFeed: () => ChangeFeed;
@@ -73,6 +75,7 @@ export class Shard implements ReplicaListener {
   onApplied(): void {
     this.#deps.readRoutes.onReplicaActive(this.replica);
     this.expiry.onApplied();
+    this.#deps.pageReclaimer.onApplied(this.replica);
     this.reads.onApplied();
     this.transactions.onApplied();
     this.#changeFeed?.onApplied();
@@ -141,6 +144,7 @@ export class Shard implements ReplicaListener {
     this.#deps.dispatcher.failQueued(this.replica, makeError);
     this.#changeFeed?.failAll(makeError);
     this.expiry.stop();
+    this.#deps.pageReclaimer.stop(this.replica);
     this.transactions.stop();
   }
 }

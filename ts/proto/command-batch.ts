@@ -52,6 +52,8 @@ export const COMMAND = {
   forget: 37,
   /** Appends to the event log. It has no revision, and only nodes may send it. */
   events: 45,
+  /** Deletes pages that no Redis collection refers to. */
+  reclaimPages: 46,
 } as const;
 
 export const COMMAND_FLAG = {

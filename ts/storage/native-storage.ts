@@ -202,6 +202,8 @@ function bindStateMachine(engine: Engine): StateMachine {
     measureSize: bind(engine, engine.measureSize),
     findExpired: bind(engine, engine.findExpired),
     nextExpiry: bind(engine, engine.nextExpiry),
+    mayHavePages: bind(engine, engine.mayHavePages),
+    findUnreferencedPages: bind(engine, engine.findUnreferencedPages),
     pinCrossShardSnapshot: bind(engine, engine.pinCrossShardSnapshot),
     pinnedWriteSet: bind(engine, engine.pinnedWriteSet),
     resolvePinnedLock: bind(engine, engine.resolvePinnedLock),

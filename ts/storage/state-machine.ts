@@ -96,7 +96,7 @@ export interface StateMachine {
   readChanges(group: number, tag: number, request: Uint8Array): void;
   /**
    * Adds up the sizes of keys and values from `startKey` on, until the total reaches `bytes` or a few milliseconds have
-   * passed. The response under `tag` is the total and the number of keys, each as a u32, followed by the last key
+   * passed. The response under `tag` is the total as a u64 and the number of keys as a u32, followed by the last key
    * counted. The response is empty if there are no keys from `startKey` on.
    */
   measureSize(group: number, tag: number, startKey: Uint8Array, bytes: number): void;
@@ -111,6 +111,14 @@ export interface StateMachine {
    * TTL. The value is in log time: the leader's clock as stored in log entries.
    */
   nextExpiry(group: number): number;
+  /** Returns false only if the group's applied state has no pages of Redis collections. */
+  mayHavePages(group: number): boolean;
+  /**
+   * Searches for pages that no collection refers to, for a few milliseconds. The response under `tag` is their size and
+   * the length of the next cursor, each as a u32, then that cursor, and a CommandBatch that deletes the pages if there
+   * are any. The cursor is empty at the start and at the end of the shard.
+   */
+  findUnreferencedPages(group: number, tag: number, cursor: Uint8Array): void;
   /** Releases the RocksDB snapshot from which a scan reads its pages. Unknown ids are ignored. */
   closeReadSnapshot(readSnapshotId: number): void;
   /**

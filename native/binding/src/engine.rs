@@ -1041,7 +1041,7 @@ impl Engine {
     }
 
     /// Adds up the sizes of keys and values from the key `first` on, until the total reaches about
-    /// `bytes`. The response with `tag` holds the total and the number of keys, each as a u32, and
+    /// `bytes`. The response with `tag` holds the total as a u64, the number of keys as a u32, and
     /// then the last key counted. The response is empty if there are no keys from `first` on.
     #[napi(catch_unwind)]
     pub fn measure_size(
@@ -1065,6 +1065,28 @@ impl Engine {
     pub fn find_expired(&self, group: u32, tag: u32, keys_wanted: u32) -> Result<()> {
         let request = ReadRequest::Expired { group, keys_wanted };
         Ok(self.handle.submit_read(request, tag)?)
+    }
+
+    /// Starts a step of the search for pages that no Redis collection refers to. The response
+    /// arrives through `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn find_unreferenced_pages(
+        &self,
+        group: u32,
+        tag: u32,
+        cursor: Uint8ArraySlice<'_>,
+    ) -> Result<()> {
+        let cursor = cursor.to_vec();
+        let request = ReadRequest::UnreferencedPages { group, cursor };
+        Ok(self.handle.submit_read(request, tag)?)
+    }
+
+    /// Returns false only if the group's applied state has no pages of Redis collections.
+    #[napi(catch_unwind)]
+    pub fn may_have_pages(&self, group: u32) -> Result<bool> {
+        Ok(self
+            .handle
+            .with_store(|store| store.apply_states.may_have_pages(group))?)
     }
 
     /// Returns a time before which no key of the group expires, or Infinity if no key has a TTL.

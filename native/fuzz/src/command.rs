@@ -233,6 +233,7 @@ pub(crate) fn sample_batches() -> Samples {
             &[
                 (TOUCH, 0, "a", "", 9_000),
                 (EXPIRE, 0, "b", "", 0),
+                (RECLAIM_PAGES, 0, "b", "\0\0\0\0\0\0\0\0", 0),
                 (JOURNAL, 0, "j", "entry", 0),
             ],
         ),

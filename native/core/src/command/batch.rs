@@ -384,6 +384,8 @@ pub mod kind {
     pub const FORGET: u8 = 37;
     /// Appends to the cluster's event log. Unlike all other commands, it has no revision.
     pub const EVENTS: u8 = 45;
+    /// Deletes pages that no Redis collection refers to.
+    pub const RECLAIM_PAGES: u8 = 46;
 }
 
 /// The bits of `CommandHeader.flags`. The commands that accept each flag are in parentheses.
@@ -571,6 +573,10 @@ fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<
             malformed("an events command has a number or an invalid batch id")
         }
         kind::EVENTS => Ok(()),
+        kind::RECLAIM_PAGES if !header.value_length.is_multiple_of(8) || header.number != 0 => {
+            malformed("a reclaimPages command has a number or an incomplete page number")
+        }
+        kind::RECLAIM_PAGES => require_key(header),
         // `EXPIRE` deletes a key if it has expired. Without a key, it only advances the replicated
         // clock.
         kind::EXPIRE => require_no_value_or_number(header),

@@ -156,7 +156,7 @@ impl Leases {
                         raise(slot, index);
                     }
                 }
-                kind::TRANSACT | kind::REGISTER | kind::RETAIN_CHANGES => {}
+                kind::TRANSACT | kind::REGISTER | kind::RETAIN_CHANGES | kind::RECLAIM_PAGES => {}
                 _ if command.is_condition() => {}
                 _ => return false,
             }

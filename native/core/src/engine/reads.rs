@@ -13,7 +13,7 @@ use super::health::Health;
 use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::SnapshotId;
-use crate::store::{ReadSnapshot, Store, StoreError};
+use crate::store::{ReadSnapshot, Store, StoreError, find_unreferenced_pages};
 use crate::wal::Wal;
 
 /// A request to the read threads.
@@ -29,6 +29,8 @@ pub enum ReadRequest {
     Changes { group: u32, request: Vec<u8> },
     /// A search for expired keys. Responds with a `CommandBatch` that would delete some of them.
     Expired { group: u32, keys_wanted: u32 },
+    /// A step of the search for pages that no Redis collection refers to.
+    UnreferencedPages { group: u32, cursor: Vec<u8> },
     /// Scans from `start_key` until about `bytes` of keys and values have been read. Responds with
     /// their exact size and the last key scanned.
     MeasureSize {
@@ -85,6 +87,7 @@ impl ReadPool {
                 request.len()
             }
             ReadRequest::Expired { .. } => 0,
+            ReadRequest::UnreferencedPages { cursor, .. } => cursor.len(),
             ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
             ReadRequest::LogEntries { bytes_max, .. } => *bytes_max,
             ReadRequest::SnapshotPart { id, .. } => self.snapshots.average_part_bytes(id),
@@ -207,6 +210,10 @@ impl ReadPool {
             }
             ReadRequest::Changes { group, request } => {
                 store.scanner.changes(group, &request, out)?
+            }
+            ReadRequest::UnreferencedPages { group, cursor } => {
+                let snapshot = store.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+                find_unreferenced_pages(&snapshot, &cursor, out)?
             }
             ReadRequest::Expired { group, keys_wanted } => {
                 store.find_expired_keys(group, keys_wanted as usize, out)?

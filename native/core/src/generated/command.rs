@@ -16,7 +16,7 @@ pub mod eraft {
         ///
         /// ```text
         /// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
-        ///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal.
+        ///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal, 46 reclaimPages.
         ///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
         ///       22 countIs), then operations of kinds 1 to 4.
         ///       Sub-commands of redis: 20 uses, 21 unchanged.
@@ -53,6 +53,7 @@ pub mod eraft {
         /// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
         ///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
         /// expire:        deletes the key if it has expired. Without a key, it only advances log time.
+        /// reclaimPages:  the value is a list of u64 page numbers. Deletes those pages of the key that are unreferenced.
         /// retainChanges: makes the key's shard record its change log for the next few minutes.
         /// lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
         /// deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.

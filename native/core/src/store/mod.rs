@@ -31,6 +31,7 @@
 
 mod apply;
 mod backup;
+mod batch_writer;
 mod db;
 mod encode;
 mod error;
@@ -45,6 +46,7 @@ mod watch;
 
 pub use apply::cost::CallLimits;
 pub use apply::executor::ApplyMode;
+pub use apply::page_reclamation::find_unreferenced_pages;
 pub use backup::export::{IncrementExport, backup_position};
 pub use backup::replay::BackupReplay;
 pub use backup::rows::{BackupPosition, IncrementReader, KIND_INCREMENT, Predecessor};

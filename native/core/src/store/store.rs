@@ -38,8 +38,8 @@ use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
-    METADATA_PREFIX, NEVER, client_row_ranges, data_prefix, data_row_range, locate_exported_row,
-    log_base_key, parse_log_base_key, state_key, tombstone_key,
+    METADATA_PREFIX, NEVER, client_row_ranges, data_prefix, locate_exported_row, log_base_key,
+    parse_log_base_key, state_key, tombstone_key,
 };
 use super::db::keyspace::Garbage;
 use super::db::options::StoreLimits;
@@ -458,8 +458,9 @@ impl Store {
         let descriptor = self.published.descriptor(group)?;
         let key_range = descriptor.key_range.clone();
         let rocksdb_key_prefix = descriptor.data_keyspace.id();
-        let (from, end) = data_row_range(rocksdb_key_prefix, &key_range);
-        Some((key_range, self.database.disk_bytes_in_range(&from, &end)))
+        let [data, _, pages] = client_row_ranges(rocksdb_key_prefix, &key_range);
+        let sizes = [data, pages].map(|(from, end)| self.database.disk_bytes_in_range(&from, &end));
+        Some((key_range, sizes.iter().sum()))
     }
 
     /// Returns a log time before which no key of the group expires, including keys that are not yet

@@ -429,7 +429,7 @@ fn is_known_top_level_kind(command_kind: u8) -> bool {
     let upper_range = kind::JOURNAL..=kind::FORGET; // 32 to 37
     lower_range.contains(&command_kind)
         || upper_range.contains(&command_kind)
-        || command_kind == kind::EVENTS
+        || matches!(command_kind, kind::EVENTS | kind::RECLAIM_PAGES)
 }
 
 /// If `bytes` passes validation, checks the invariants that the state machine relies on.

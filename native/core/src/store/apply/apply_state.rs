@@ -4,7 +4,7 @@
 //! mutex, so groups do not block each other.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
@@ -43,6 +43,8 @@ pub(in crate::store) struct ApplyState {
     /// stores its due time in its `revision` field.
     pub timers: Overlay,
     pub pages: PageBuffer,
+    /// The initial value of `SharedGroupState::may_have_pages`.
+    starts_with_pages: bool,
     /// Writes to the rows of the cluster's user accounts and of the idempotency table.
     pub group_rows: Overlay,
     pub idempotency: IdempotencyTotals,
@@ -108,13 +110,14 @@ impl ApplyState {
         let idempotency = IdempotencyTotals::load(database, key_prefix_id)?;
         let change_log = ChangeLog::load(database, key_prefix_id)?;
         // The timer rows schedule the expiry of keys with a TTL.
-        let [_, _, (timers_start, timers_end), _] = descriptor.row_ranges();
+        let [_, _, (timers_start, timers_end), (pages_start, pages_end)] = descriptor.row_ranges();
         let has_timers = database.has_rows(&timers_start, &timers_end)?;
         let state = ApplyState::new(descriptor, applied, change_log);
         Ok((
             ApplyState {
                 sessions,
                 idempotency,
+                starts_with_pages: database.has_rows(&pages_start, &pages_end)?,
                 ..state
             },
             ExpiryIndex::new(has_timers),
@@ -228,6 +231,7 @@ impl ApplyState {
             split_off,
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
+            uses_pages: self.pages.memory_bytes() > 0,
             pages: std::mem::take(&mut self.pages),
             idempotency_bytes: self.idempotency.bytes,
         }
@@ -251,6 +255,7 @@ pub(in crate::store) struct ClosedBatch {
     /// added to the group's in-memory `ExpiryIndex`.
     pub timers: Overlay,
     pages: PageBuffer,
+    uses_pages: bool,
     idempotency_bytes: u64,
 }
 
@@ -305,6 +310,8 @@ pub(in crate::store) struct SharedGroupState {
     open_bytes: AtomicUsize,
     /// The size of the group's idempotency table in RocksDB, for metrics.
     idempotency_bytes: AtomicU64,
+    /// False only if the group has no pages of Redis collections in RocksDB.
+    may_have_pages: AtomicBool,
 }
 
 impl SharedGroupState {
@@ -312,6 +319,7 @@ impl SharedGroupState {
         Arc::new(Self {
             open_bytes: AtomicUsize::new(0),
             idempotency_bytes: AtomicU64::new(state.idempotency.bytes),
+            may_have_pages: AtomicBool::new(state.starts_with_pages),
             state: Mutex::new(state),
             expiry_index: Mutex::new(expiry_index),
             expiry_search_lock: Mutex::default(),
@@ -405,6 +413,12 @@ impl ApplyStates {
         sizes.map(|bytes| bytes.load(Ordering::Relaxed)).sum()
     }
 
+    /// Returns false only if the group has no pages of Redis collections in RocksDB.
+    pub fn may_have_pages(&self, group: u32) -> bool {
+        self.find(group)
+            .is_some_and(|shared| shared.may_have_pages.load(Ordering::Relaxed))
+    }
+
     /// Returns true if the last executed record splits the shard. It must be written before
     /// execution continues.
     pub fn has_pending_split(&self, group: u32) -> bool {
@@ -418,6 +432,9 @@ impl ApplyStates {
             shared
                 .idempotency_bytes
                 .store(closed.idempotency_bytes, Ordering::Relaxed);
+            shared
+                .may_have_pages
+                .fetch_or(closed.uses_pages, Ordering::Relaxed);
             let mut index = shared.expiry_index.lock();
             let has_timers = index.on_apply_batch_written(&closed.timers) != NEVER;
             // After a split, the parent's expiry index must drop the timers past its new end.
@@ -428,7 +445,10 @@ impl ApplyStates {
         });
         if let Some(SplitOff::NewGroup(descriptor, child)) = &closed.split_off {
             let change_log = std::mem::take(&mut closed.child_change_log);
-            let state = ApplyState::new(descriptor.clone(), child.applied, change_log);
+            let state = ApplyState {
+                starts_with_pages: self.may_have_pages(closed.group),
+                ..ApplyState::new(descriptor.clone(), child.applied, change_log)
+            };
             // The child may have timers only if the parent had some.
             self.insert(child.group, (state, ExpiryIndex::new(has_timers)));
         }

@@ -15,6 +15,7 @@ use super::idempotency::{ENTRY_VALUES_BYTES_MAX, IdempotencyTable, IdempotencyTo
 use super::locks::execute_lock;
 use super::operations::{append, increment, journal, put_keeping_ttl};
 use super::overlay::Overlay;
+use super::page_reclamation::reclaim_pages;
 use super::redis::RedisExecutor;
 use super::redis_payload::run_id;
 use super::results::{CONDITION_FAILED, OK, Outcome, RETRY_LATER, ResultBuilder, WRONG_TYPE};
@@ -236,6 +237,7 @@ impl<'a> CommandDispatcher<'a> {
             kind::TOUCH => return touch(data, key, data.expiry_time(command.ttl_ms())),
             // Deletes the key if its TTL has run out.
             kind::EXPIRE => return expire(data, &mut self.changes, self.txn_locks, key, revision),
+            kind::RECLAIM_PAGES => return reclaim_pages(data, self.txn_locks, command),
             kind::DELETE => data.overlay.delete(key, revision),
             kind::APPEND => return append(data, command, revision),
             kind::INCREMENT => return increment(data, command, revision),

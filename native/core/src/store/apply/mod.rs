@@ -15,6 +15,7 @@ pub(super) mod locks;
 pub(super) mod operations;
 pub(super) mod overlay;
 pub(super) mod page_buffer;
+pub(super) mod page_reclamation;
 pub(super) mod redis;
 mod redis_payload;
 pub(super) mod results;

@@ -6,7 +6,10 @@ use rocksdb::{DB, ReadOptions};
 
 use super::compaction_throttle::CompactionUrgency;
 use super::database::{decode_identity_row, identity_row_key, open_read_only};
-use super::keys::{PREFIX_BYTES, SESSION_ROW_TAG, data_row_range, group_row_range};
+use super::keys::{
+    KEYSPACE_ID_BYTES, KIND_DATA, KIND_GROUP, PREFIX_BYTES, SESSION_ROW_TAG, client_row_ranges,
+    group_row_range,
+};
 use super::options::StoreOptions;
 use crate::store::shard::group_state::{GroupState, read_group_states};
 use crate::store::{AppliedPosition, KeyRange, StoreError};
@@ -50,8 +53,9 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
     // A group's rows are under two key prefixes (keyspaces): one for the clients' keys, and one for
     // bookkeeping such as sessions.
     let bookkeeping_rows = group_row_range(state.group_keyspace);
-    let data_rows = data_row_range(state.data_keyspace, &state.key_range);
-    for (is_data, (from, end)) in [(false, bookkeeping_rows), (true, data_rows)] {
+    let [data_rows, _, page_rows] = client_row_ranges(state.data_keyspace, &state.key_range);
+    for (from, end) in [bookkeeping_rows, data_rows, page_rows] {
+        let kind = from[KEYSPACE_ID_BYTES];
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_lower_bound(from);
@@ -61,8 +65,8 @@ fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, Sto
         while let Some((key, value)) = rows.item() {
             summary.bytes += (key.len() + value.len()) as u64;
             // Each session has exactly one row with this tag.
-            let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
-            summary.keys += u64::from(is_data);
+            let is_session = kind == KIND_GROUP && key.get(PREFIX_BYTES) == Some(&SESSION_ROW_TAG);
+            summary.keys += u64::from(kind == KIND_DATA);
             summary.sessions += u64::from(is_session);
             rows.next();
         }

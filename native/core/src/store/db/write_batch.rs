@@ -102,7 +102,7 @@ impl WriteBatchBuilder {
         put_keys.chain(self.deleted_keys())
     }
 
-    /// Returns the full RocksDB keys that `add_overlay` deleted.
+    /// Returns the full RocksDB keys that `add_overlay` and `set_page` deleted.
     pub fn deleted_keys(&self) -> impl Iterator<Item = &[u8]> {
         let keys = self.deleted_keys.iter();
         keys.map(|key| &self.deleted_key_bytes[key.clone()])
@@ -124,7 +124,11 @@ impl WriteBatchBuilder {
     /// Stores a page of a collection, or deletes it if `bytes` is empty.
     pub fn set_page(&mut self, keyspace: u32, page_key: &[u8], bytes: &[u8]) {
         match bytes {
-            [] => self.delete(&page_prefix(keyspace), page_key),
+            [] => self.add_overlay_deletion(
+                &page_prefix(keyspace),
+                page_key,
+                /* is_covered */ false,
+            ),
             _ => self.put(
                 &page_prefix(keyspace),
                 page_key,

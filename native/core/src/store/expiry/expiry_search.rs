@@ -3,12 +3,10 @@
 //! `ExpiryIndex` divides the timers into *spans* of adjacent keys, and the search scans only the
 //! spans that may be due. Timers are in TTL time, the replicated clock of `clock.rs`.
 
-use flatbuffers::FlatBufferBuilder;
-
 use super::expiry_index::{Key, SpanUpdate, TimerSpan};
 use crate::command::kind;
-use crate::generated::command::eraft::command as fbs;
 use crate::store::apply::apply_state::SharedGroupState;
+use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{NEVER, PREFIX_BYTES, timer_row_range_between};
 use crate::store::db::value::StoredValue;
 use crate::store::shard::published::PublishedGroups;
@@ -69,7 +67,7 @@ pub(in crate::store) fn find_expired_keys(
         index.end_sweep_if_complete();
     }
     drop(index);
-    search.finish(out);
+    search.commands.finish(out);
     outcome
 }
 
@@ -80,15 +78,14 @@ struct ExpirySearch {
     timers_scanned: usize,
     /// Set if the search reached a limit in the middle of a span.
     unscanned_from: Option<Key>,
-    commands: Vec<fbs::CommandHeader>,
-    keys: Vec<u8>,
+    commands: CommandBatchWriter,
 }
 
 impl ExpirySearch {
     fn is_at_limit(&self) -> bool {
         self.timers_scanned >= TIMERS_SCANNED_MAX
             || self.commands.len() >= self.keys_max
-            || self.keys.len() >= BYTES_MAX
+            || self.commands.data_bytes() >= BYTES_MAX
     }
 
     /// Collects the due keys of a span. A span with a collected key stays due, because the proposal
@@ -128,16 +125,7 @@ impl ExpirySearch {
             let (_, span_due) = new_spans.last_mut().expect("the list starts with one span");
             *span_due = due.min(*span_due);
             if due <= self.time {
-                self.commands.push(fbs::CommandHeader::new(
-                    kind::EXPIRE,
-                    0, // flags
-                    0, // sub-command count
-                    key.len() as u32,
-                    0, // value length
-                    0, // reserved
-                    0, // numeric argument
-                ));
-                self.keys.extend_from_slice(key);
+                self.commands.push(kind::EXPIRE, key, &[]);
             }
             (count, self.timers_scanned) = (count + 1, self.timers_scanned + 1);
             timers.advance();
@@ -150,20 +138,5 @@ impl ExpirySearch {
         } else {
             SpanUpdate::Replace(new_spans)
         })
-    }
-
-    fn finish(&self, out: &mut Vec<u8>) {
-        if self.commands.is_empty() {
-            return;
-        }
-        let mut builder = FlatBufferBuilder::new();
-        let fields = fbs::CommandBatchArgs {
-            commands: Some(builder.create_vector(&self.commands)),
-            data: Some(builder.create_vector(&self.keys)),
-            ..Default::default()
-        };
-        let batch = fbs::CommandBatch::create(&mut builder, &fields);
-        builder.finish_minimal(batch);
-        out.extend_from_slice(builder.finished_data());
     }
 }

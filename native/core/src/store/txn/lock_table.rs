@@ -493,6 +493,8 @@ impl TxnLocks {
             kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), AFTER_ALL_LOCKS),
             // Deletes an expired key, but leaves a locked one for later.
             kind::EXPIRE => false,
+            // Skips a locked key too.
+            kind::RECLAIM_PAGES => false,
             // Starts a watch, and accesses no key.
             kind::RETAIN_CHANGES => false,
             // The steps of two-phase commit, which manage the locks.

@@ -1,0 +1,143 @@
+//! Deletes the pages that Redis collections leave behind when they are deleted, overwritten or
+//! expire. A page is *unreferenced* if its number is at least the `next_page` of its key's stored
+//! header. The leader searches for such pages, and proposes commands that name them.
+//!
+//! SAFETY: reclamation never deletes a page of an existing collection.
+//! Claim:   this holds for any command, however old the search that produced it.
+//! Why:     the command compares each number with the header again when it is executed. A
+//!          collection refers only to pages below its `next_page`.
+//! Assumes: pages are written together with their header. A cross-shard transaction may write them
+//!          earlier, but keeps the key locked meanwhile, and locked keys are skipped.
+//! Tested:  test/scenarios/collection-pages.test.ts
+
+use eraft_redis::ValueType;
+use rocksdb::ReadOptions;
+
+use super::results::Outcome;
+use super::staged_data::StagedData;
+use crate::command::{Command, kind};
+use crate::store::batch_writer::CommandBatchWriter;
+use crate::store::db::keys::{
+    PREFIX_BYTES, data_prefix, page_key, page_prefix, page_row_range_between, split_page_key,
+};
+use crate::store::db::value::StoredValue;
+use crate::store::txn::lock_table::TxnLocks;
+use crate::store::{ReadSnapshot, StoreError};
+
+/// The work of one search, in bytes read. It takes a few milliseconds.
+const SEARCH_COST_MAX: usize = 4 * 1024 * 1024;
+/// The fixed cost of reading a key's header, and of seeking past its pages.
+const KEY_COST: usize = 4 * 1024;
+/// The fixed cost of finding or deleting a page.
+const PAGE_COST: usize = 512;
+
+fn first_unreferenced_page(stored: Option<StoredValue<'_>>) -> u64 {
+    let header = stored.filter(|stored| stored.value_type != ValueType::String);
+    header.map_or(0, |header| eraft_redis::next_page(header.bytes))
+}
+
+/// Deletes those of the pages in `command.value` that are unreferenced.
+#[inline(never)]
+pub(super) fn reclaim_pages(
+    data: &mut StagedData<'_>,
+    txn_locks: &TxnLocks,
+    command: &Command<'_>,
+) -> Result<Outcome, StoreError> {
+    if let Some(rejection) = data.budget.rejection() {
+        return Ok(rejection);
+    }
+    let (key, numbers) = (command.key, command.value.as_chunks().0);
+    if txn_locks.is_locked(key) {
+        return Ok(Outcome::DONE);
+    }
+    data.budget
+        .charge(numbers.len().saturating_mul(PAGE_COST + 2 * key.len()));
+    let current = data.current_including_expired(key)?;
+    let stored = current.stored(data.overlay);
+    data.budget
+        .charge(stored.map_or(0, |stored| stored.bytes.len()));
+    if let Some(rejection) = data.budget.rejection() {
+        return Ok(rejection);
+    }
+    let first = first_unreferenced_page(stored);
+    let numbers = numbers.iter().copied().map(u64::from_le_bytes);
+    for number in numbers.filter(|number| *number >= first) {
+        let slot = data.pages.slot(data.keyspace, key, number);
+        data.pages.replace(slot, &[]);
+    }
+    Ok(Outcome::DONE)
+}
+
+/// Searches a part of the shard's pages, from `cursor` on. Reads from disk. Appends to `out`:
+///
+/// ```text
+/// | bytes found u32 | cursor length u32 | next cursor | CommandBatch, unless nothing was found
+/// ```
+/// The cursor is empty at the start and at the end of the shard.
+pub fn find_unreferenced_pages(
+    snapshot: &ReadSnapshot,
+    cursor: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), StoreError> {
+    let (descriptor, database) = (snapshot.descriptor(), snapshot.database());
+    let (keyspace, range) = (descriptor.data_keyspace.id(), &descriptor.key_range);
+    let row_key = |suffix: &[u8]| [&page_prefix(keyspace), suffix].concat();
+    let (start, end) = page_row_range_between(keyspace, &range.start, &range.end);
+    // Execution checks the result again, so these reads need not see one state.
+    let mut options = uncached();
+    options.set_iterate_upper_bound(end);
+    let mut rows = database.db.raw_iterator_opt(options);
+    rows.seek(start.max(row_key(cursor)));
+    let (mut batch, header_options) = (CommandBatchWriter::default(), uncached());
+    let (mut cost, mut found_bytes) = (0, 0);
+    while cost + found_bytes < SEARCH_COST_MAX
+        && let Some((row, page)) = rows.item()
+    {
+        let (key, number) = split_page_key(&row[PREFIX_BYTES..])
+            .ok_or_else(|| StoreError::corrupted("a collection's page has a malformed key"))?;
+        let header = database.get(
+            &[&data_prefix(keyspace), &key[..]].concat(),
+            &header_options,
+        )?;
+        let first = match descriptor.txn_locks.is_locked(&key) {
+            true => u64::MAX,
+            false => {
+                first_unreferenced_page(header.as_deref().map(StoredValue::parse).transpose()?)
+            }
+        };
+        cost += KEY_COST + header.map_or(0, |header| header.len());
+        let first_row = row_key(&page_key(&key, first));
+        if number < first {
+            cost += page.len();
+            rows.seek(&first_row);
+        }
+        let mut numbers = Vec::new();
+        while let Some((row, page)) = rows.item()
+            && let Some((prefix, number)) = row.split_last_chunk()
+            && first_row.starts_with(prefix)
+            && (numbers.is_empty() || cost + found_bytes < SEARCH_COST_MAX)
+        {
+            numbers.extend(u64::from_be_bytes(*number).to_le_bytes());
+            cost += PAGE_COST + 8 * key.len(); // keeps a batch with long keys small
+            found_bytes += row.len() + page.len();
+            rows.next();
+        }
+        if !numbers.is_empty() {
+            batch.push(kind::RECLAIM_PAGES, &key, &numbers);
+        }
+    }
+    rows.status()?;
+    let cursor = rows.key().map_or(&[][..], |row| &row[PREFIX_BYTES..]);
+    out.extend((found_bytes as u32).to_le_bytes());
+    out.extend((cursor.len() as u32).to_le_bytes());
+    out.extend_from_slice(cursor);
+    batch.finish(out);
+    Ok(())
+}
+
+/// Returns options for reads that do not evict frequently read blocks.
+fn uncached() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    options
+}
