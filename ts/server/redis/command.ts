@@ -26,6 +26,8 @@ export interface Command {
   readonly mayRetry?: boolean;
   /** True if `run` may wait for a key. It sends `replicated` itself, and so is also used under WATCH. */
   readonly mayBlock?: true;
+  /** True if the command may share a request with its neighbours in a pipeline (write-combiner.ts). */
+  readonly isCombinable?: boolean;
   /** Returns the permissions that the user needs to run the command. */
   readonly permissions?: (args: Args, database: number) => readonly Permission[];
   /** True if the command is written to the audit log. */

@@ -283,12 +283,14 @@ export class RedisConnection implements SessionConnection {
         this.#activeOrdering === 'write' && this.#queuedWriteCount > 0,
       );
       if (!this.#canStart(ordering)) break;
+      if (!parsed.command?.isCombinable) this.session.combiner.flush();
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
       this.#run(parsed, ordering);
       startedCount++;
       if (this.#timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
+    this.session.combiner.flush();
   }
 
   #canStart(ordering: OrderingClass | undefined): boolean {

@@ -128,6 +128,8 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   const { run, replicated } = command;
   if (replicated !== undefined && (run === undefined || (transaction.isWatching && !command.mayBlock))) {
     const request = replicated(session, args, session.database);
+    const combined = command.isCombinable && ordering === 'write' ? session.combiner.add(request) : undefined;
+    if (combined !== undefined) return combined;
     if (run === undefined || transaction.watchedStampsFor(request.keys)?.length) return session.runReplicated(request);
   }
   return run?.(session, args) ?? OK;

@@ -5,6 +5,7 @@ import { argAt, type Command, type Commands } from './command.js';
 import { storedKey, storedKeys } from './databases.js';
 import { lowerCaseArg } from './replies.js';
 import type { Args } from './request-reader.js';
+import { COMBINABLE_COMMANDS } from './write-combiner.js';
 
 type LogCommand = Command & Required<Pick<Command, 'permissions' | 'replicated'>>;
 
@@ -46,7 +47,12 @@ function transferCommand(arity: number, targetOf: (args: Args) => [key: Buffer, 
 }
 
 export const LOG_COMMANDS: Commands = {
-  ...Object.fromEntries(Object.entries(REDIS_COMMANDS).map(([name, spec]) => [name, logCommand(spec)])),
+  ...Object.fromEntries(
+    Object.entries(REDIS_COMMANDS).map(([name, spec]) => [
+      name,
+      { ...logCommand(spec), isCombinable: COMBINABLE_COMMANDS.has(name) },
+    ]),
+  ),
   move: transferCommand(3, (args) => [argAt(args, 1), args[2]]),
   // If the option DB is repeated, the last one counts.
   copy: transferCommand(-3, (args) => [

@@ -14,6 +14,7 @@ import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
 import { Transaction } from './transaction.js';
+import { WriteCombiner } from './write-combiner.js';
 
 /** The operations on a connection that commands may use. */
 export interface SessionConnection extends PausableConnection, SubscriberConnection {
@@ -36,6 +37,7 @@ export class Session implements Subscriber {
   readonly transaction: Transaction;
   /** Keeps the requests to the state machine in order. */
   readonly sequence: RequestSequence;
+  readonly combiner: WriteCombiner;
   readonly reads: PipelinedReads;
   /** The channel names and patterns to which the client has subscribed. */
   readonly subscribed = { channel: new KeyedMap<string, true>(), pattern: new KeyedMap<string, true>() };
@@ -78,6 +80,10 @@ export class Session implements Subscriber {
     this.#authenticator = authenticator;
     this.transaction = new Transaction(store, (bytes) => connection.trackMemory(bytes));
     this.sequence = store.createSequence();
+    this.combiner = new WriteCombiner(
+      (key) => store.groupOf(key),
+      (commands, keys) => this.#run({ commands, keys, resp3: this.resp3 }, (result) => result.replies()),
+    );
     this.reads = new PipelinedReads(store, connection);
     this.reset();
   }

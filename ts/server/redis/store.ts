@@ -22,6 +22,11 @@ export class RedisStore extends KeyValueClient {
     this.#clusterUnixMs = clusterUnixMs;
   }
 
+  groupOf(key: Buffer): number {
+    const { shardMap } = this.#extension;
+    return (shardMap.onlyShard ?? shardMap.shardForKey(key)).group;
+  }
+
   get hasOneShard(): boolean {
     return this.#extension.shardMap.onlyShard !== undefined;
   }

@@ -1,0 +1,71 @@
+// Combines consecutive small writes of one pipeline into one request to the state machine. Submitting a request costs
+// several times more than executing such a write.
+//
+// Each write keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
+// together, so only commands with little work and a short reply are combined.
+import { selectCommand } from './databases.js';
+import type { ReplicatedCommand } from './replicated-command.js';
+import type { Reply } from './replies.js';
+import type { Args } from './request-reader.js';
+import { isValidKey } from './store.js';
+
+export const COMBINABLE_COMMANDS: ReadonlySet<string> = new Set(
+  'hset hmset hsetnx hdel hincrby lpush rpush sadd srem zadd zincrby zrem'.split(' '),
+);
+const COMMANDS_MAX = 16;
+const ARGS_MAX = 8;
+const ARG_BYTES_MAX = 1_024;
+
+const isShort = (arg: Buffer): boolean => arg.length <= ARG_BYTES_MAX;
+
+interface CombinedWrites {
+  /** The Raft group that has all keys. */
+  readonly group: number;
+  readonly commands: Args[];
+  readonly keys: Buffer[];
+  readonly replies: Promise<Reply[]>;
+  readonly submit: () => void;
+}
+
+export class WriteCombiner {
+  readonly #groupOf: (key: Buffer) => number;
+  readonly #run: (commands: readonly Args[], keys: Args) => Promise<Reply[]>;
+  #open: CombinedWrites | undefined;
+
+  constructor(groupOf: (key: Buffer) => number, run: (commands: readonly Args[], keys: Args) => Promise<Reply[]>) {
+    this.#groupOf = groupOf;
+    this.#run = run;
+  }
+
+  /** Takes one of `COMBINABLE_COMMANDS`. If it is too large, submits the earlier writes and returns undefined. */
+  add({ args, keys, database = 0 }: ReplicatedCommand): Promise<Reply> | undefined {
+    const key = keys[0];
+    if (key === undefined || !isValidKey(key) || args.length > ARGS_MAX || !args.every(isShort)) {
+      this.flush();
+      return undefined;
+    }
+    const group = this.#groupOf(key);
+    if (this.#open?.group !== group || this.#open.keys.length === COMMANDS_MAX) this.flush();
+    this.#open ??= this.#begin(group, database);
+    this.#open.keys.push(key);
+    const index = this.#open.commands.push(args) - 1;
+    return this.#open.replies.then((replies) => replies[index] ?? '');
+  }
+
+  /** Submits the writes. The connection must call this before it starts any other command, and before it waits. */
+  flush(): void {
+    const open = this.#open;
+    this.#open = undefined;
+    open?.submit();
+  }
+
+  #begin(group: number, database: number): CombinedWrites {
+    const commands = database === 0 ? [] : [selectCommand(database)];
+    const keys: Buffer[] = [];
+    let submit = (): void => undefined;
+    const replies = new Promise<Reply[]>((resolve) => {
+      submit = () => resolve(this.#run(commands, keys));
+    });
+    return { group, commands, keys, replies, submit };
+  }
+}
