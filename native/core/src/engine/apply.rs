@@ -63,6 +63,10 @@ const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// is this many times larger.
 const EXECUTE_INLINE_FACTOR: usize = 8;
 
+/// An entry of this cost is written at once. Only written entries are flushed, and a flush is what
+/// keeps them from being executed again after a crash.
+const WRITE_AT_ONCE_COST: usize = 16 * 1024 * 1024;
+
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -382,13 +386,7 @@ impl Applier {
             self.apply_queue.push_remainder(job);
             return true;
         }
-        let outcome = self.execute_step(&mut job, runner);
-        if runner == Runner::ExpensiveThread && outcome.is_ok() {
-            // Write after each expensive entry. Only written entries are flushed, and a flush is
-            // what keeps them from being executed again after a crash.
-            self.apply_queue.push_urgent_write(job.pending_write());
-        }
-        match outcome {
+        match self.execute_step(&mut job, runner) {
             Ok(true) => {
                 if job.write_after {
                     self.apply_queue.push_write(job.pending_write());
@@ -538,6 +536,9 @@ impl Applier {
             .map_err(|error| {
                 classify_store_error(error, |reason| apply_failed(group, from, reason))
             })?;
+        if cost >= WRITE_AT_ONCE_COST {
+            self.apply_queue.push_urgent_write(job.pending_write());
+        }
         // Success without progress would make the caller loop forever.
         if executed.index < from {
             return Err(ApplyError::Fatal(apply_failed(

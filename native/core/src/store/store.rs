@@ -33,7 +33,7 @@ use super::apply::apply_state::{ApplyState, ApplyStates, ClosedBatch};
 use super::apply::cost::CallLimits;
 use super::apply::executor::Executor;
 use super::apply::overlay::{Overlay, Value};
-use super::apply::staged_data::StoredRows;
+use super::apply::stored_rows::StoredRows;
 use super::backup::replay::BackupReplay;
 use super::db::database::{Database, read_metadata_rows};
 use super::db::flush::Flusher;
@@ -90,6 +90,7 @@ pub struct Store {
     row_cache: Arc<RowCache>,
     deletion_sample: Arc<Mutex<DeletionSample>>,
     limits: StoreLimits,
+    page_cache_bytes: usize,
 }
 
 #[derive(Default)]
@@ -157,6 +158,7 @@ impl Store {
             row_cache,
             deletion_sample,
             limits: options.limits,
+            page_cache_bytes: options.cache_bytes / 8,
         })
     }
 
@@ -312,6 +314,8 @@ impl Store {
         let mut overlay = std::mem::take(&mut writer.spare_overlay);
         let batch = &mut writer.write_batch;
         let mut closed = state.close(group, &self.published, &mut overlay, batch);
+        self.apply_states
+            .limit_page_caches(group, &mut state.pages, self.page_cache_bytes);
         shared.expiry_index.lock().on_apply_batch_closed();
         self.apply_states
             .set_open_bytes(&shared, state.memory_bytes());

@@ -50,8 +50,16 @@ pub(super) fn entries(node: &[u8]) -> impl Iterator<Item = NodeEntry<'_>> {
 pub(super) fn entries_from(node: &[u8], mut offset: usize) -> impl Iterator<Item = NodeEntry<'_>> {
     std::iter::from_fn(move || {
         let start = offset;
-        let key_length = read_varint(node, &mut offset)? as usize;
-        let value_length = read_varint(node, &mut offset)? as usize;
+        let (key_length, value_length) = match *node.get(offset..)? {
+            [key_length @ ..0x80, value_length @ ..0x80, ..] => {
+                offset += 2;
+                (key_length.into(), value_length.into())
+            }
+            _ => (
+                read_varint(node, &mut offset)? as usize,
+                read_varint(node, &mut offset)? as usize,
+            ),
+        };
         let (key, rest) = node[offset..].split_at_checked(key_length)?;
         let value = rest.get(..value_length)?;
         offset += key_length + value_length;
@@ -149,14 +157,22 @@ fn shortest_separator<'k>(lower: &[u8], upper: &'k [u8]) -> &'k [u8] {
     &upper[..upper.len().min(common + 1)]
 }
 
-/// Like `a < b`. Most keys differ in their first bytes, where a loop is faster than `memcmp`.
-#[inline]
+/// Like `a < b`. Most keys differ in their first bytes, which are compared without `memcmp`.
+#[inline(always)]
 pub(super) fn is_less(a: &[u8], b: &[u8]) -> bool {
-    let difference = a.iter().zip(b).take(16).find(|(a, b)| a != b);
-    difference.map_or_else(|| a < b, |(a, b)| a < b)
+    if let (Some(a), Some(b)) = (a.first_chunk(), b.first_chunk())
+        && a != b
+    {
+        return u64::from_be_bytes(*a) < u64::from_be_bytes(*b);
+    }
+    for (a, b) in a.iter().zip(b).take(8) {
+        if a != b {
+            return a < b;
+        }
+    }
+    a < b
 }
 
-#[inline]
 fn read_varint(bytes: &[u8], offset: &mut usize) -> Option<u64> {
     let mut number = 0;
     for group in 0..9 {

@@ -3,6 +3,7 @@
 //! The batch is later *closed* to further records, and written to RocksDB. Every group has its own
 //! mutex, so groups do not block each other.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -221,6 +222,8 @@ impl ApplyState {
         // A range stops being empty where this apply batch has put a key, so cut it off there.
         self.empty_ranges.on_apply_batch_closed(&mut self.overlay);
         std::mem::swap(&mut self.overlay, overlay);
+        let uses_pages = self.pages.memory_bytes() > 0;
+        self.pages.close(old_descriptor.data_keyspace.id(), batch);
         self.session_result_bytes = 0;
         self.closed_index = self.applied.index;
         ClosedBatch {
@@ -231,8 +234,7 @@ impl ApplyState {
             split_off,
             child_change_log: self.change_log.for_split_child(),
             timers: std::mem::take(&mut self.timers),
-            uses_pages: self.pages.memory_bytes() > 0,
-            pages: std::mem::take(&mut self.pages),
+            uses_pages,
             idempotency_bytes: self.idempotency.bytes,
         }
     }
@@ -254,7 +256,6 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
     /// added to the group's in-memory `ExpiryIndex`.
     pub timers: Overlay,
-    pages: PageBuffer,
     uses_pages: bool,
     idempotency_bytes: u64,
 }
@@ -278,8 +279,6 @@ impl ClosedBatch {
         batch.add_overlay(&prefix, overlay);
         let prefix = timer_prefix(self.old_descriptor.data_keyspace.id());
         batch.add_overlay(&prefix, &self.timers);
-        std::mem::take(&mut self.pages)
-            .add_to_write_batch(self.old_descriptor.data_keyspace.id(), batch);
     }
 
     pub fn state_after_write(&self) -> (u32, Arc<RangeDescriptor>, AppliedPosition) {
@@ -295,6 +294,8 @@ pub struct ApplyStates {
     groups: Mutex<FxHashMap<u32, Arc<SharedGroupState>>>,
     /// The total size of all open apply batches, by which the caller decides when to write them.
     open_bytes: AtomicUsize,
+    /// The groups that cache pages, with the sizes of their caches. The least recently written is first.
+    page_caches: Mutex<VecDeque<(u32, usize)>>,
 }
 
 /// One group's apply state and expiry index, which threads share. A caller that replaces or removes
@@ -374,6 +375,36 @@ impl ApplyStates {
         let old_bytes = shared.open_bytes.swap(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
+    }
+
+    /// Called when `group` has closed an apply batch. Evicts whole caches until all fit `bytes_max`.
+    /// A group that is busy keeps its cache, and is counted again when it closes its next batch.
+    pub(in crate::store) fn limit_page_caches(
+        &self,
+        group: u32,
+        pages: &mut PageBuffer,
+        bytes_max: usize,
+    ) {
+        if pages.cached_bytes() == 0 {
+            return;
+        }
+        if pages.cached_bytes() > bytes_max {
+            pages.evict();
+        }
+        let mut caches = self.page_caches.lock();
+        caches.retain(|(other, _)| *other != group);
+        let mut total = pages.cached_bytes() + caches.iter().map(|(_, bytes)| bytes).sum::<usize>();
+        while total > bytes_max
+            && let Some((other, bytes)) = caches.pop_front()
+        {
+            total -= bytes;
+            if let Some(shared) = self.find(other)
+                && let Some(mut state) = shared.state.try_lock()
+            {
+                state.pages.evict();
+            }
+        }
+        caches.push_back((group, pages.cached_bytes()));
     }
 
     /// Returns the size of the group's open apply batch.

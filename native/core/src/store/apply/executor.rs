@@ -19,7 +19,8 @@ use super::scripts::DiscountedScripts;
 use super::sessions::{
     Admission, AppliedBatch, ResultLocation, decode_stored_results, encode_stored_results,
 };
-use super::staged_data::{StagedData, StoredRows};
+use super::staged_data::StagedData;
+use super::stored_rows::StoredRows;
 use crate::command::{BatchView, Idempotency, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};

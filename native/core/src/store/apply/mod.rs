@@ -22,4 +22,5 @@ pub(super) mod results;
 pub(super) mod scripts;
 pub(super) mod sessions;
 pub(super) mod staged_data;
+pub(super) mod stored_rows;
 pub(super) mod users;

@@ -1,30 +1,39 @@
-//! The pages of Redis collections that an apply batch has read or written. A page is edited in
+//! The pages of Redis collections that a group has recently read or written. A page is edited in
 //! place, and goes to RocksDB once per apply batch. A list of the *edits* serves to undo them, and
 //! to record them in the change log for incremental backups.
+//!
+//! SAFETY: the buffer outlives its apply batch, as a cache.
+//! Claim:   a buffered page is never out of date, and affects no result.
+//! Why:     every write of a group's pages goes through its buffer, and an access is charged the
+//!          same whether or not the page is buffered.
+//! Assumes: a snapshot replaces the whole `ApplyState`; keys that were split off never return.
+//! Tested:  test/scenarios/collection-pages.test.ts
 //!
 //! No stored page is empty, so an empty page stands for an absent one.
 
 use std::collections::HashMap;
 use std::ops::Range;
 
-use super::staged_data::StoredRows;
+use super::stored_rows::StoredRows;
 use crate::store::StoreError;
 use crate::store::db::keys::{PREFIX_BYTES, page_prefix, push_page_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::ProcessHasher;
 
-const SLOT_OVERHEAD_BYTES: usize = 128;
+const SLOT_OVERHEAD_BYTES: usize = 256;
 
 /// Identifies a page in the buffer, until the apply batch is closed.
 #[derive(Clone, Copy)]
 pub(in crate::store) struct PageSlot(usize);
 
 struct BufferedPage {
+    /// The key in `PageBuffer::slots`.
+    id: (usize, u64),
     /// The full RocksDB key.
     row_key: Vec<u8>,
     /// `None` until the page is read or replaced.
     bytes: Option<Vec<u8>>,
-    /// The number of edits that were not undone.
+    /// The number of edits in the open apply batch that were not undone.
     edit_count: usize,
 }
 
@@ -56,38 +65,57 @@ pub(in crate::store) struct PageEdit<'e> {
 #[derive(Default)]
 pub(in crate::store) struct PageBuffer {
     pages: Vec<BufferedPage>,
-    slots: HashMap<Vec<u8>, PageSlot, ProcessHasher>,
+    /// Numbers the keys of the collections, for `slots`.
+    collections: HashMap<Vec<u8>, usize, ProcessHasher>,
+    /// The most recently used entry of `collections`.
+    last_collection: (Vec<u8>, usize),
+    slots: HashMap<(usize, u64), PageSlot, ProcessHasher>,
+    edited_slots: Vec<PageSlot>,
     edits: Vec<RecordedEdit>,
     edit_bytes: Vec<u8>,
-    memory_bytes: usize,
-    key_buffer: Vec<u8>,
+    /// The memory that the open apply batch, and all earlier ones, have added.
+    added_bytes: usize,
+    cached_bytes: usize,
+    /// The size of the pages in `edited_slots`.
+    edited_bytes: usize,
 }
 
 impl PageBuffer {
     /// Returns the slot of a page, which it does not read.
     pub fn slot(&mut self, keyspace: u32, key: &[u8], number: u64) -> PageSlot {
-        page_prefix(keyspace)[..].clone_into(&mut self.key_buffer);
-        push_page_key(&mut self.key_buffer, key, number);
-        if let Some(slot) = self.slots.get(&self.key_buffer) {
-            return *slot;
+        let collection = self.collection_number(key);
+        *self.slots.entry((collection, number)).or_insert_with(|| {
+            let mut row_key = Vec::with_capacity(key.len() + 16);
+            row_key.extend(page_prefix(keyspace));
+            push_page_key(&mut row_key, key, number);
+            self.added_bytes += SLOT_OVERHEAD_BYTES + 2 * row_key.len();
+            self.pages.push(BufferedPage {
+                id: (collection, number),
+                row_key,
+                bytes: None,
+                edit_count: 0,
+            });
+            PageSlot(self.pages.len() - 1)
+        })
+    }
+
+    fn collection_number(&mut self, key: &[u8]) -> usize {
+        let (last_key, number) = &mut self.last_collection;
+        if last_key != key {
+            key.clone_into(last_key);
+            let next = self.collections.len() + 1;
+            *number = *self.collections.entry(key.to_vec()).or_insert(next);
         }
-        let (slot, row_key) = (PageSlot(self.pages.len()), self.key_buffer.clone());
-        self.memory_bytes += SLOT_OVERHEAD_BYTES + 2 * row_key.len();
-        self.slots.insert(row_key.clone(), slot);
-        self.pages.push(BufferedPage {
-            row_key,
-            bytes: None,
-            edit_count: 0,
-        });
-        slot
+        *number
     }
 
     /// Reads the page from RocksDB, unless the buffer has it.
+    #[inline]
     pub fn load(&mut self, slot: PageSlot, stored: StoredRows<'_>) -> Result<(), StoreError> {
         let page = &mut self.pages[slot.0];
         if page.bytes.is_none() {
             let row = stored.get(&page.row_key)?;
-            self.memory_bytes += page
+            self.added_bytes += page
                 .bytes
                 .insert(row.as_deref().unwrap_or_default().to_vec())
                 .len();
@@ -118,8 +146,13 @@ impl PageBuffer {
     }
 
     fn record(&mut self, slot: PageSlot, bytes: &[u8], previous: Previous) {
-        self.pages[slot.0].edit_count += 1;
-        self.memory_bytes += bytes.len();
+        let page = &mut self.pages[slot.0];
+        if page.edit_count == 0 {
+            self.edited_slots.push(slot);
+            self.edited_bytes += page.row_key.len() + page.bytes.as_ref().map_or(0, Vec::len);
+        }
+        page.edit_count += 1;
+        self.added_bytes += bytes.len();
         let inserted = append(&mut self.edit_bytes, bytes);
         self.edits.push(RecordedEdit {
             slot,
@@ -165,21 +198,40 @@ impl PageBuffer {
         }
     }
 
+    /// Returns the memory of the open apply batch.
     pub fn memory_bytes(&self) -> usize {
-        self.memory_bytes + self.edit_bytes.len() + self.edits.len() * size_of::<RecordedEdit>()
+        self.added_bytes.max(self.edited_bytes)
+            + self.edit_bytes.len()
+            + self.edits.len() * size_of::<RecordedEdit>()
     }
 
-    /// Adds the edited pages to `batch`, in key order.
-    pub fn add_to_write_batch(mut self, keyspace: u32, batch: &mut WriteBatchBuilder) {
-        self.pages.retain(|page| page.edit_count > 0);
-        self.pages
-            .sort_unstable_by(|a, b| a.row_key.cmp(&b.row_key));
-        for page in self.pages {
-            batch.set_page(
-                keyspace,
-                &page.row_key[PREFIX_BYTES..],
-                &page.bytes.unwrap_or_default(),
-            );
+    pub fn cached_bytes(&self) -> usize {
+        self.cached_bytes
+    }
+
+    /// Ends the apply batch, and adds its edited pages to `batch`.
+    pub fn close(&mut self, keyspace: u32, batch: &mut WriteBatchBuilder) {
+        let mut slots = std::mem::take(&mut self.edited_slots);
+        // RocksDB inserts sorted rows faster.
+        slots.sort_by_cached_key(|slot| self.pages[slot.0].id);
+        for slot in slots {
+            let page = &mut self.pages[slot.0];
+            if std::mem::take(&mut page.edit_count) > 0 {
+                batch.set_page(
+                    keyspace,
+                    &page.row_key[PREFIX_BYTES..],
+                    page.bytes.as_deref().unwrap_or_default(),
+                );
+            }
+        }
+        (self.edits, self.edit_bytes, self.edited_bytes) = Default::default();
+        self.cached_bytes += std::mem::take(&mut self.added_bytes);
+    }
+
+    /// Frees all memory, unless the open apply batch has edits.
+    pub fn evict(&mut self) {
+        if self.edited_slots.is_empty() {
+            *self = PageBuffer::default();
         }
     }
 }
@@ -194,6 +246,8 @@ pub(in crate::store) fn splice(page: &mut Vec<u8>, range: Range<usize>, bytes: &
     let (old_length, end) = (page.len(), range.start + bytes.len());
     if end != range.end {
         let length = old_length - range.len() + bytes.len();
+        // Doubling the capacity would waste a third of the cache.
+        page.reserve_exact(length.next_multiple_of(128).saturating_sub(old_length));
         page.resize(length.max(old_length), 0);
         page.copy_within(range.end..old_length, end);
         page.truncate(length);

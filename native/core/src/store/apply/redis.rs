@@ -46,7 +46,7 @@ const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Added to the `RedisStatus` of a request that has run FLUSHDB or FLUSHALL, for the event log.
 const STATUS_FLUSHED: u64 = 4;
-const TYPICAL_COMMAND_COST: usize = 3 * 1024;
+const TYPICAL_COMMAND_COST: usize = 8 * 1024;
 /// A little more than the cost of a job queue's script.
 const TYPICAL_SCRIPT_COST: usize = 128 * 1024;
 

@@ -68,7 +68,8 @@ impl Default for StoreLimits {
 #[derive(Clone)]
 pub struct StoreOptions {
     /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
-    /// eraft's own cache of recently read keys and values, the `RowCache`.
+    /// eraft's own cache of recently read keys and values, the `RowCache`. Redis collections use up to
+    /// an eighth more, for their `PageBuffer`s.
     pub cache_bytes: usize,
     /// The memtable size at which eraft starts a flush. RocksDB's own limit is a fallback at twice
     /// this size, so the next memtable may grow that large during the flush.
