@@ -158,7 +158,7 @@ impl Store {
             row_cache,
             deletion_sample,
             limits: options.limits,
-            page_cache_bytes: options.cache_bytes / 8,
+            page_cache_bytes: options.cache_bytes / 2,
         })
     }
 
@@ -314,8 +314,12 @@ impl Store {
         let mut overlay = std::mem::take(&mut writer.spare_overlay);
         let batch = &mut writer.write_batch;
         let mut closed = state.close(group, &self.published, &mut overlay, batch);
-        self.apply_states
-            .limit_page_caches(group, &mut state.pages, self.page_cache_bytes);
+        if closed.uses_pages {
+            let bytes =
+                self.apply_states
+                    .limit_page_caches(group, &mut state.pages, self.page_cache_bytes);
+            self.database.reduce_block_cache(bytes);
+        }
         shared.expiry_index.lock().on_apply_batch_closed();
         self.apply_states
             .set_open_bytes(&shared, state.memory_bytes());

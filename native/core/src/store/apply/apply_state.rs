@@ -3,7 +3,6 @@
 //! The batch is later *closed* to further records, and written to RocksDB. Every group has its own
 //! mutex, so groups do not block each other.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -256,7 +255,7 @@ pub(in crate::store) struct ClosedBatch {
     /// The writes to the timer rows, which schedule key expiry. Once they are in RocksDB, they are
     /// added to the group's in-memory `ExpiryIndex`.
     pub timers: Overlay,
-    uses_pages: bool,
+    pub uses_pages: bool,
     idempotency_bytes: u64,
 }
 
@@ -295,7 +294,7 @@ pub struct ApplyStates {
     /// The total size of all open apply batches, by which the caller decides when to write them.
     open_bytes: AtomicUsize,
     /// The groups that cache pages, with the sizes of their caches. The least recently written is first.
-    page_caches: Mutex<VecDeque<(u32, usize)>>,
+    page_caches: Mutex<Vec<(u32, usize)>>,
 }
 
 /// One group's apply state and expiry index, which threads share. A caller that replaces or removes
@@ -377,34 +376,37 @@ impl ApplyStates {
         self.open_bytes.fetch_sub(old_bytes, Ordering::Relaxed);
     }
 
-    /// Called when `group` has closed an apply batch. Evicts whole caches until all fit `bytes_max`.
-    /// A group that is busy keeps its cache, and is counted again when it closes its next batch.
+    /// Called when `group` has closed an apply batch. Evicts pages until all caches fit `bytes_max`,
+    /// and returns their size. Another group that is busy evicts its own when it closes its batch.
     pub(in crate::store) fn limit_page_caches(
         &self,
         group: u32,
         pages: &mut PageBuffer,
         bytes_max: usize,
-    ) {
-        if pages.cached_bytes() == 0 {
-            return;
-        }
-        if pages.cached_bytes() > bytes_max {
-            pages.evict();
-        }
+    ) -> usize {
         let mut caches = self.page_caches.lock();
-        caches.retain(|(other, _)| *other != group);
-        let mut total = pages.cached_bytes() + caches.iter().map(|(_, bytes)| bytes).sum::<usize>();
-        while total > bytes_max
-            && let Some((other, bytes)) = caches.pop_front()
-        {
-            total -= bytes;
-            if let Some(shared) = self.find(other)
-                && let Some(mut state) = shared.state.try_lock()
-            {
-                state.pages.evict();
-            }
+        caches.retain(|(other, bytes)| *other != group && *bytes > 0);
+        let mut others: usize = caches.iter().map(|(_, bytes)| bytes).sum();
+        for (other, bytes) in caches.iter_mut() {
+            let excess @ 1.. = (others + pages.cached_bytes()).saturating_sub(bytes_max) else {
+                break;
+            };
+            let remaining = self.evict_pages(*other, excess).unwrap_or(*bytes);
+            others = others + remaining - std::mem::replace(bytes, remaining);
         }
-        caches.push_back((group, pages.cached_bytes()));
+        pages.evict((others + pages.cached_bytes()).saturating_sub(bytes_max));
+        caches.push((group, pages.cached_bytes()));
+        others + pages.cached_bytes()
+    }
+
+    /// Returns the remaining size of the group's cache, or `None` if the group is locked.
+    fn evict_pages(&self, group: u32, bytes: usize) -> Option<usize> {
+        let Some(shared) = self.find(group) else {
+            return Some(0);
+        };
+        let mut state = shared.state.try_lock()?;
+        state.pages.evict(bytes);
+        Some(state.pages.cached_bytes())
     }
 
     /// Returns the size of the group's open apply batch.

@@ -11,8 +11,9 @@
 //!
 //! No stored page is empty, so an empty page stands for an absent one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::stored_rows::StoredRows;
 use crate::store::StoreError;
@@ -20,21 +21,28 @@ use crate::store::db::keys::{PREFIX_BYTES, page_prefix, push_page_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::ProcessHasher;
 
-const SLOT_OVERHEAD_BYTES: usize = 256;
+const SLOT_OVERHEAD_BYTES: usize = 192;
 
 /// Identifies a page in the buffer, until the apply batch is closed.
 #[derive(Clone, Copy)]
 pub(in crate::store) struct PageSlot(usize);
 
+/// The address of a collection's key in `PageBuffer::keys`, and a page number.
+type PageId = (usize, u64);
+
 struct BufferedPage {
-    /// The key in `PageBuffer::slots`.
-    id: (usize, u64),
+    id: PageId,
+    key: Arc<[u8]>,
     /// The full RocksDB key.
     row_key: Vec<u8>,
     /// `None` until the page is read or replaced.
     bytes: Option<Vec<u8>>,
     /// The number of edits in the open apply batch that were not undone.
     edit_count: usize,
+    /// This page's part of `PageBuffer::cached_bytes`.
+    counted_bytes: usize,
+    /// True if the page was used again since eviction last considered it.
+    is_referenced: bool,
 }
 
 struct RecordedEdit {
@@ -65,11 +73,13 @@ pub(in crate::store) struct PageEdit<'e> {
 #[derive(Default)]
 pub(in crate::store) struct PageBuffer {
     pages: Vec<BufferedPage>,
-    /// Numbers the keys of the collections, for `slots`.
-    collections: HashMap<Vec<u8>, usize, ProcessHasher>,
-    /// The most recently used entry of `collections`.
-    last_collection: (Vec<u8>, usize),
-    slots: HashMap<(usize, u64), PageSlot, ProcessHasher>,
+    /// The keys of the pages' collections, and the most recently used one.
+    keys: HashSet<Arc<[u8]>, ProcessHasher>,
+    last_key: Option<Arc<[u8]>>,
+    slots: HashMap<PageId, PageSlot, ProcessHasher>,
+    /// The number of pages that the buffer had before the open apply batch.
+    old_page_count: usize,
+    next_to_evict: usize,
     edited_slots: Vec<PageSlot>,
     edits: Vec<RecordedEdit>,
     edit_bytes: Vec<u8>,
@@ -83,30 +93,33 @@ pub(in crate::store) struct PageBuffer {
 impl PageBuffer {
     /// Returns the slot of a page, which it does not read.
     pub fn slot(&mut self, keyspace: u32, key: &[u8], number: u64) -> PageSlot {
-        let collection = self.collection_number(key);
-        *self.slots.entry((collection, number)).or_insert_with(|| {
+        self.last_key.take_if(|last| **last != *key);
+        let key = self.last_key.get_or_insert_with(|| {
+            let shared = self.keys.get(key).cloned().unwrap_or_else(|| key.into());
+            self.keys.insert(shared.clone());
+            shared
+        });
+        let id = (key.as_ptr().addr(), number);
+        let entry = self
+            .slots
+            .entry(id)
+            .and_modify(|slot| self.pages[slot.0].is_referenced = true);
+        *entry.or_insert_with(|| {
             let mut row_key = Vec::with_capacity(key.len() + 16);
             row_key.extend(page_prefix(keyspace));
             push_page_key(&mut row_key, key, number);
             self.added_bytes += SLOT_OVERHEAD_BYTES + 2 * row_key.len();
             self.pages.push(BufferedPage {
-                id: (collection, number),
+                id,
+                key: key.clone(),
                 row_key,
                 bytes: None,
                 edit_count: 0,
+                counted_bytes: 0,
+                is_referenced: false,
             });
             PageSlot(self.pages.len() - 1)
         })
-    }
-
-    fn collection_number(&mut self, key: &[u8]) -> usize {
-        let (last_key, number) = &mut self.last_collection;
-        if last_key != key {
-            key.clone_into(last_key);
-            let next = self.collections.len() + 1;
-            *number = *self.collections.entry(key.to_vec()).or_insert(next);
-        }
-        *number
     }
 
     /// Reads the page from RocksDB, unless the buffer has it.
@@ -214,7 +227,7 @@ impl PageBuffer {
         let mut slots = std::mem::take(&mut self.edited_slots);
         // RocksDB inserts sorted rows faster.
         slots.sort_by_cached_key(|slot| self.pages[slot.0].id);
-        for slot in slots {
+        for slot in &slots {
             let page = &mut self.pages[slot.0];
             if std::mem::take(&mut page.edit_count) > 0 {
                 batch.set_page(
@@ -224,14 +237,75 @@ impl PageBuffer {
                 );
             }
         }
-        (self.edits, self.edit_bytes, self.edited_bytes) = Default::default();
-        self.cached_bytes += std::mem::take(&mut self.added_bytes);
+        (
+            self.edits,
+            self.edit_bytes,
+            self.edited_bytes,
+            self.added_bytes,
+        ) = Default::default();
+        let mut changed: Vec<_> = slots
+            .iter()
+            .map(|slot| slot.0)
+            .chain(self.old_page_count..self.pages.len())
+            .collect();
+        changed.sort_unstable();
+        changed.dedup();
+        // `remove` moves only the last page, so this goes backwards.
+        changed
+            .into_iter()
+            .rev()
+            .for_each(|index| self.count_or_remove(index));
+        self.old_page_count = self.pages.len();
     }
 
-    /// Frees all memory, unless the open apply batch has edits.
-    pub fn evict(&mut self) {
-        if self.edited_slots.is_empty() {
+    fn count_or_remove(&mut self, index: usize) {
+        let page = &mut self.pages[index];
+        let Some(bytes) = page.bytes.as_ref().filter(|bytes| !bytes.is_empty()) else {
+            return self.remove(index);
+        };
+        let size = SLOT_OVERHEAD_BYTES + 2 * page.row_key.len() + bytes.capacity();
+        self.cached_bytes =
+            self.cached_bytes + size - std::mem::replace(&mut page.counted_bytes, size);
+    }
+
+    /// Evicts about `bytes`, by the clock algorithm. Does nothing if the open apply batch uses memory.
+    pub fn evict(&mut self, bytes: usize) {
+        if self.memory_bytes() > 0 {
+            return;
+        }
+        let Some(target) = self
+            .cached_bytes
+            .checked_sub(bytes)
+            .filter(|target| *target > 0)
+        else {
             *self = PageBuffer::default();
+            return;
+        };
+        while self.cached_bytes > target {
+            self.next_to_evict = (self.next_to_evict + 1) % self.pages.len();
+            if !std::mem::take(&mut self.pages[self.next_to_evict].is_referenced) {
+                self.remove(self.next_to_evict);
+            }
+        }
+        self.old_page_count = self.pages.len();
+    }
+
+    fn remove(&mut self, index: usize) {
+        let page = self.pages.swap_remove(index);
+        self.cached_bytes -= page.counted_bytes;
+        self.slots.remove(&page.id);
+        if let Some(moved) = self.pages.get(index) {
+            self.slots.insert(moved.id, PageSlot(index));
+        }
+        self.last_key = None;
+        // The last two references are those of `page` and `keys`.
+        if Arc::strong_count(&page.key) == 2 {
+            self.keys.remove(&page.key);
+        }
+        if self.pages.len() < self.pages.capacity() / 4 {
+            self.pages.shrink_to_fit();
+            self.slots.shrink_to_fit();
+            self.keys.shrink_to_fit();
         }
     }
 }

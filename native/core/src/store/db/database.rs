@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
+    Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBPinnableSlice, DBRawIterator,
     DEFAULT_COLUMN_FAMILY_NAME, ErrorKind, FlushOptions, InfoLogger, LogLevel, Options,
     PrefixRange, Range, ReadOptions, ReadTier, Snapshot, WriteBatch, WriteOptions, properties,
 };
@@ -44,6 +44,8 @@ pub(in crate::store) struct Database {
     /// A shared flag that, while set, lifts the rate limit on compactions.
     compaction_urgency: CompactionUrgency,
     blob_gc: BlobGcSwitch,
+    block_cache: Cache,
+    block_cache_bytes: usize,
     write_options: WriteOptions,
     no_slowdown_write_options: WriteOptions,
     /// Options for reads that may access the disk.
@@ -87,6 +89,8 @@ impl Database {
             db: DB::open_cf_descriptors(&database_options, path, families)?,
             compaction_urgency,
             blob_gc: BlobGcSwitch::default(),
+            block_cache: rocksdb_options.block_cache,
+            block_cache_bytes: options.block_cache_bytes(),
             write_options: write_options(/* no_slowdown */ false),
             no_slowdown_write_options: write_options(/* no_slowdown */ true),
             disk_options: ReadOptions::default(),
@@ -97,6 +101,13 @@ impl Database {
         database.restrict_permissions();
         database.check_or_write_identity(identity)?;
         Ok(database)
+    }
+
+    /// Sets the block cache to `bytes` less than its configured size, which another cache is using.
+    pub fn reduce_block_cache(&self, bytes: usize) {
+        self.block_cache
+            .clone()
+            .set_capacity(self.block_cache_bytes.saturating_sub(bytes));
     }
 
     fn default_family(&self) -> &ColumnFamily {

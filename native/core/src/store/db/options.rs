@@ -68,8 +68,8 @@ impl Default for StoreLimits {
 #[derive(Clone)]
 pub struct StoreOptions {
     /// Three quarters go to RocksDB's block cache (blocks, indexes and filters), and one quarter to
-    /// eraft's own cache of recently read keys and values, the `RowCache`. Redis collections use up to
-    /// an eighth more, for their `PageBuffer`s.
+    /// eraft's own cache of recently read keys and values, the `RowCache`. Redis collections take up to
+    /// half of the total from the block cache, for their `PageBuffer`s.
     pub cache_bytes: usize,
     /// The memtable size at which eraft starts a flush. RocksDB's own limit is a fallback at twice
     /// this size, so the next memtable may grow that large during the flush.
@@ -106,6 +106,7 @@ pub(super) struct RocksDbOptions {
     /// The options of the database and of its default column family.
     pub database: Options,
     pub change_log_family: Options,
+    pub block_cache: Cache,
 }
 
 impl StoreOptions {
@@ -159,7 +160,8 @@ impl StoreOptions {
         // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         self.configure_memtables_and_levels(&mut options);
-        let table_options = self.table_options();
+        let block_cache = self.block_cache();
+        let table_options = StoreOptions::table_options(&block_cache);
         options.set_block_based_table_factory(&table_options);
         // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic
         // statistics.
@@ -170,6 +172,7 @@ impl StoreOptions {
         options.set_stats_persist_period_sec(0);
         Ok(RocksDbOptions {
             database: options,
+            block_cache,
             change_log_family: self.change_log_options(&table_options),
         })
     }
@@ -235,8 +238,12 @@ impl StoreOptions {
         self.cache_bytes / 4
     }
 
+    pub(super) fn block_cache_bytes(&self) -> usize {
+        self.cache_bytes - self.row_cache_bytes()
+    }
+
     fn block_cache(&self) -> Cache {
-        let bytes = self.cache_bytes - self.row_cache_bytes();
+        let bytes = self.block_cache_bytes();
         match self.memory_disk {
             // Lookups in this cache are lock-free. Without an estimate of the entry size, its hash
             // table grows automatically.
@@ -246,9 +253,9 @@ impl StoreOptions {
         }
     }
 
-    fn table_options(&self) -> BlockBasedOptions {
+    fn table_options(block_cache: &Cache) -> BlockBasedOptions {
         let mut table_options = BlockBasedOptions::default();
-        table_options.set_block_cache(&self.block_cache());
+        table_options.set_block_cache(block_cache);
         table_options.set_format_version(5);
         table_options.set_bloom_filter(/* bits_per_key */ 10.0, /* block_based */ false);
         table_options.set_whole_key_filtering(true);
