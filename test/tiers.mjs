@@ -110,6 +110,7 @@ const REQUIREMENTS = {
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
   'redis/python-queues': ['eraft-python'],
+  'redis/differential': ['redis-server'],
   'redis/packages': ['redis-cli'],
   'server/schemathesis': ['eraft-python'],
   'tls/chains': ['openssl'],

@@ -1,17 +1,13 @@
 // Tests `eraft import` against real Redis and etcd servers.
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
-import { connect } from 'node:net';
 import { join } from 'node:path';
-import { Redis } from 'ioredis';
 import { LIMITS } from '../../ts/base/limits.js';
 import { EXIT } from '../../ts/cli/exit.js';
 import { EtcdGateway } from '../../ts/cli/transfer/etcd-gateway.js';
 import { resolveSourceServer } from '../../ts/cli/transfer/source-server.js';
 import { issueNodeCert, writePemFiles } from '../support/certificates.js';
-import { eventually } from '../support/eventually.js';
+import { startRedis, startServer } from '../support/other-servers.js';
 import { freePort } from '../support/ports.js';
 import { describeCollections, fillCollections } from './sample-collections.js';
 import { BINARY, positionIn, transferTest } from './transfer.js';
@@ -20,31 +16,6 @@ const PASSWORD = 'hunter2/@';
 const CREDENTIALS = `root:${encodeURIComponent(PASSWORD)}`;
 const TOO_LARGE = Buffer.alloc(LIMITS.valueBytesMax + 1);
 const base64 = (bytes: string | Buffer): string => Buffer.from(bytes).toString('base64');
-
-async function startServer(program: string, args: string[], cwd: string, port: number): Promise<() => Promise<void>> {
-  const child = spawn(program, args, { cwd, stdio: 'ignore' });
-  const exited = once(child, 'exit');
-  await eventually(async () => {
-    const socket = connect(port, '127.0.0.1');
-    await once(socket, 'connect');
-    socket.destroy();
-  });
-  return async () => {
-    child.kill('SIGKILL');
-    await exited;
-  };
-}
-
-async function startRedis(dir: string, ...args: string[]) {
-  const port = await freePort();
-  const stop = await startServer('redis-server', ['--bind', '127.0.0.1', '--port', `${port}`, ...args], dir, port);
-  const client = new Redis(port, '127.0.0.1', { lazyConnect: true });
-  const close = (): Promise<void> => {
-    client.disconnect();
-    return stop();
-  };
-  return { url: `redis://127.0.0.1:${port}`, client, [Symbol.asyncDispose]: close };
-}
 
 /** Starts etcd with TLS. `source` holds the arguments with which to import from it. */
 async function startEtcd(dir: string) {

@@ -232,6 +232,16 @@ test('Redis, users, backups and HTTP watches work during a rolling restart, and 
   assert.ok(log === (await runOnce()).log);
 });
 
+test('a queue of Redis collections works during restarts and splits, and is deterministic', async () => {
+  const settings = ['nodes=3', 'faults=rolling-restart', 'faultEveryMs=1500', 'safetyMs=4000', 'thinkMs=500'];
+  const runOnce = () =>
+    run(4, 'queueClients=3', ...settings, 'membershipEveryMs=0', 'placementEveryMs=1000', 'recreateCluster=false');
+  const { log, events } = await runOnce();
+  for (const stage of ['added', 'claimed', 'finished']) assertHappened(events, { event: 'queue-job', stage });
+  assertHappened(events, { event: 'queue-audited' });
+  assert.ok(log === (await runOnce()).log);
+});
+
 test('a failed store write or flush stops the node, which then restarts', async () => {
   const settings = ['nodes=3', 'faults=store-write,store-flush', 'flushLogBytes=4096', 'faultEveryMs=300'];
   const { events } = await run(2, ...settings);

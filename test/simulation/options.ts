@@ -54,6 +54,8 @@ export interface RunOptions {
   readonly httpClients: number;
   /** The number of Redis clients, which run their own workload. */
   readonly redisClients: number;
+  /** The number of clients of a job queue that is made of Redis collections. */
+  readonly queueClients: number;
   /** The number of concurrent callers per client. */
   readonly callersPerClient: number;
   /** The number of keys of each of the workload's three kinds: those that it overwrites, appends to and increments. */
@@ -229,7 +231,12 @@ function drawWorkloads(prng: Prng) {
   const accessControl = prng.chance(0.3);
   // A backup has more parts if there are users.
   const backupWorkload = prng.chance(accessControl ? 0.6 : 0.1);
-  return { accessControl, backupWorkload, redisClients: prng.chance(0.35) ? 3 : 0 };
+  return {
+    accessControl,
+    backupWorkload,
+    redisClients: prng.chance(0.35) ? 3 : 0,
+    queueClients: prng.chance(0.25) ? 3 : 0,
+  };
 }
 
 function drawClients(prng: Prng) {

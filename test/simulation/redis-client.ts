@@ -77,7 +77,7 @@ export class RedisClient {
   }
 }
 
-function encodeCommand(args: RedisCommand): string {
+export function encodeCommand(args: RedisCommand): string {
   return `*${args.length}\r\n${args.map((arg) => `$${arg.length}\r\n${arg}\r\n`).join('')}`;
 }
 

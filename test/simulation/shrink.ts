@@ -29,6 +29,7 @@ function* simplerOptions(options: RunOptions): Generator<RunOptions> {
   if (options.membershipEveryMs > 0) yield { ...options, membershipEveryMs: 0 };
   if (options.recreateCluster) yield { ...options, recreateCluster: false };
   if (options.httpClients > 0) yield { ...options, httpClients: options.httpClients - 1 };
+  if (options.queueClients > 0) yield { ...options, queueClients: options.queueClients - 1 };
   if (options.redisClients > 0) yield { ...options, redisClients: options.redisClients - 1 };
   for (const name of ['accessControl', 'backupWorkload', 'coordinationWorkload'] as const) {
     if (options[name]) yield { ...options, [name]: false };

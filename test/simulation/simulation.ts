@@ -21,6 +21,7 @@
 // - coordination-workload.ts: watches, locks and TTLs
 // - lease-workload.ts: reads under leases, and changes of their setting
 // - redis-workload.ts, access-workload.ts: Redis pipelines, transactions and scripts; users and revocations
+// - queue-workload.ts: a job queue made of Redis collections
 // - backup-workload.ts, restore-check.ts: backups during idempotent writes, and their restore
 // - continuous-backup-workload.ts: continuous backup to an unreliable target
 // - faults/, fault-budget.ts: the faults, and the limits on destructive ones
@@ -60,6 +61,7 @@ import type { RunOptions } from './options.js';
 import { OutcomeResolver } from './outcome-resolver.js';
 import { installPeerNetworkHooks } from './peer-network-hooks.js';
 import { ProcessSupervisor } from './process-supervisor.js';
+import { QueueWorkload } from './queue-workload.js';
 import { ReadinessCheck } from './readiness-check.js';
 import { RedisWorkload } from './redis-workload.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
@@ -439,6 +441,7 @@ export class Simulation implements SimulationContext {
     this.#accessWorkload.start();
     this.#backupWorkload.start();
     this.#continuousBackup.start();
+    new QueueWorkload(this.#workloadDeps).start();
     new RedisWorkload(this.#workloadDeps).start();
     const groupOf = (key: string): number => this.checker.groupOf(key);
     new LeaseWorkload({ sim: this, history: this.history, keys: this.#workload.keys, groupOf }).start();
