@@ -164,7 +164,9 @@ impl<'a> Executor<'a> {
     /// it is large, because this call has done too much work, or because it contains a shard split.
     /// `result_bytes` is the size of the results that this call has encoded so far.
     fn is_full(&self, result_bytes: usize) -> bool {
-        self.state.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX
+        // The pages of an undone call count until the batch is closed, which needs a record.
+        let has_records = self.state.applied.index > self.state.closed_index;
+        (has_records && self.state.memory_bytes() + result_bytes >= APPLY_BATCH_BYTES_MAX)
             || self.budget.is_call_exhausted()
             || self.state.split.is_some()
     }
