@@ -336,7 +336,6 @@ fn remove(request: &mut Request<'_>, key: &[u8], count: &[u8], element: &[u8]) -
 fn trim(request: &mut Request<'_>, key: &[u8], first: &[u8], last: &[u8]) -> RedisResult {
     let (first, last, mut list) = (integer(first)?, integer(last)?, open(request, key)?);
     let kept = rank_range(first, last, list.len(TREE));
-    list.remove_range(request, TREE, kept.end..list.len(TREE))?;
-    list.remove_range(request, TREE, 0..kept.start)?;
+    list.trim(request, kept)?;
     list.save(request, Event::LTrim).map(|()| Reply::ok())
 }

@@ -22,6 +22,10 @@ const HASH_BYTES: usize = 4;
 const HASHED: [u8; 1] = [1];
 /// A scan returns its cursor after this many bytes, whatever its COUNT.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
+/// To stay below this size, and thus within a reply, a scan stops even between equal hashes.
+const COLLIDING_BYTES_MAX: usize = 5 * SCAN_BYTES_MAX / 2;
+/// The cost of hashing and sorting one member.
+const SORT_COST: usize = 128;
 
 pub(super) struct Members<'k> {
     pub collection: Collection<'k>,
@@ -180,6 +184,22 @@ impl<'k> Members<'k> {
             .try_for_each(|item| self.put(request, &item.key, &item.value).map(drop))
     }
 
+    /// Replaces all members, and the items of the secondary tree.
+    pub fn rebuild(
+        &mut self,
+        request: &mut Request<'_>,
+        mut members: Vec<Item>,
+        secondary: Vec<Item>,
+    ) -> RedisResult<()> {
+        request.keys.charge(members.len() * SORT_COST)?;
+        members
+            .iter_mut()
+            .for_each(|item| item.key = hashed_key(&item.key));
+        members.sort_by(|a, b| a.key.cmp(&b.key));
+        self.collection.metadata = HASHED.into();
+        self.collection.rebuild(request, [members, secondary])
+    }
+
     /// Selects `count` distinct members, or `-count` members that may repeat.
     pub fn sample(&self, request: &mut Request<'_>, count: i64) -> RedisResult<Vec<Item>> {
         let (length, wanted) = (self.len(), count.unsigned_abs() as usize);
@@ -206,20 +226,31 @@ impl<'k> Members<'k> {
         Ok(items)
     }
 
-    /// Returns about `count` items from `cursor` on, and the next cursor.
+    /// Returns about `count` items from `cursor` on, and the next cursor. The lower half of a cursor
+    /// is a hash. The upper half counts the members with that hash that were already returned.
     pub fn scan(
         &self,
         request: &mut Request<'_>,
-        cursor: u32,
+        cursor: u64,
         count: usize,
-    ) -> RedisResult<(u32, Vec<Item>)> {
+    ) -> RedisResult<(u64, Vec<Item>)> {
         if !self.is_hashed() {
             return Ok((0, self.all(request)?));
         }
-        let first = self
-            .collection
-            .lower_bound(request, TREE, &cursor.to_be_bytes())?;
-        let (mut items, mut bytes, mut last_hash, mut next_cursor) = (Vec::new(), 0, cursor, 0);
+        let mut first =
+            self.collection
+                .lower_bound(request, TREE, &(cursor as u32).to_be_bytes())?;
+        if let returned @ 1.. = (cursor >> 32) as usize {
+            // Deletions must not make the scan skip members with other hashes.
+            let end = match (cursor as u32).checked_add(1) {
+                Some(hash) => self
+                    .collection
+                    .lower_bound(request, TREE, &hash.to_be_bytes())?,
+                None => self.len(),
+            };
+            first = end.min(first + returned);
+        }
+        let (mut items, mut bytes, mut position, mut next_cursor) = (Vec::new(), 0, cursor, 0);
         self.collection.visit(
             request,
             TREE,
@@ -228,11 +259,19 @@ impl<'k> Members<'k> {
             |key, value| {
                 let (hash, member) = key.split_first_chunk().unwrap_or((&[0; HASH_BYTES], key));
                 let hash = u32::from_be_bytes(*hash);
-                if hash != last_hash && (items.len() >= count || bytes >= SCAN_BYTES_MAX) {
-                    next_cursor = hash;
+                let (is_new_hash, is_full) = (
+                    hash != position as u32,
+                    items.len() >= count || bytes >= SCAN_BYTES_MAX,
+                );
+                if is_new_hash {
+                    position = hash.into();
+                }
+                bytes += key.len() + value.len() + 32;
+                if (is_new_hash && is_full) || bytes > COLLIDING_BYTES_MAX {
+                    next_cursor = position;
                     return false;
                 }
-                (last_hash, bytes) = (hash, bytes + key.len() + value.len() + 32);
+                position = position.wrapping_add(1 << 32);
                 items.push(Item {
                     key: member.into(),
                     value: value.into(),
@@ -334,7 +373,7 @@ pub(super) fn scan(
             _ => return command_error(SYNTAX_ERROR),
         }
     }
-    let (cursor, mut items) = members.scan(request, cursor as u32, count)?;
+    let (cursor, mut items) = members.scan(request, cursor, count)?;
     if let Some(pattern) = pattern {
         request.keys.charge(
             items

@@ -11,6 +11,8 @@ use super::{RedisResult, Request, ValueType};
 const BY_SCORE: Tree = Tree::Secondary;
 const SCORE_BYTES: usize = 8;
 const SIGN: u64 = 1 << 63;
+/// An estimate of the cost of finding and removing one member of a large set.
+const MEMBER_REMOVAL_COST: usize = 3000;
 
 pub(super) fn encode_score(score: f64) -> [u8; SCORE_BYTES] {
     let bits = (score + 0.0).to_bits(); // adding 0.0 turns -0 into 0
@@ -23,6 +25,12 @@ pub(super) fn decode_score(bytes: &[u8]) -> f64 {
     bits.map_or(1.0, |bits| {
         f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })
     })
+}
+
+/// Converts an item of the secondary tree.
+fn member_and_score(Item { mut key, .. }: Item) -> Item {
+    let value = key.drain(..SCORE_BYTES.min(key.len())).collect();
+    Item { key, value }
 }
 
 pub(super) struct SortedSet<'k> {
@@ -83,6 +91,17 @@ impl<'k> SortedSet<'k> {
         if !ranks.is_empty() && ranks.len() == self.len() {
             return self.members.collection.clear(request);
         }
+        let kept = [
+            (BY_SCORE, 0..ranks.start),
+            (BY_SCORE, ranks.end..self.len()),
+        ];
+        let collection = &self.members.collection;
+        if let Some([_, by_score]) =
+            collection.read_for_rebuild(request, &kept, ranks.len(), MEMBER_REMOVAL_COST)?
+        {
+            let members = by_score.iter().cloned().map(member_and_score).collect();
+            return self.members.rebuild(request, members, by_score);
+        }
         for item in self.items(request, ranks.clone(), Direction::Forward)? {
             self.members.remove(request, &item.key)?;
         }
@@ -98,14 +117,11 @@ impl<'k> SortedSet<'k> {
         ranks: Range<usize>,
         direction: Direction,
     ) -> RedisResult<Vec<Item>> {
-        let mut items = self
+        let items = self
             .members
             .collection
             .items(request, BY_SCORE, ranks, direction)?;
-        for Item { key, value } in &mut items {
-            value.extend(key.drain(..SCORE_BYTES.min(key.len())));
-        }
-        Ok(items)
+        Ok(items.into_iter().map(member_and_score).collect())
     }
 
     /// Returns the number of members that sort before this one, which need not exist.

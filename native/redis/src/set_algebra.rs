@@ -17,6 +17,8 @@ pub(super) const WRITE_COMMANDS: &str =
 
 /// The cost of merging and sorting one member, in addition to reading it.
 const MEMBER_COST: usize = 256;
+/// The cost of looking a member up, even in an empty set.
+const LOOKUP_COST: usize = 16;
 const MEMBERS_PER_READ: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -189,7 +191,7 @@ impl<'a> Query<'a> {
                 for item in set.items(request, first..first + MEMBERS_PER_READ)? {
                     request
                         .keys
-                        .charge(MEMBER_COST + looked_up.len() + item.key.len())?;
+                        .charge(MEMBER_COST + looked_up.len() * LOOKUP_COST + item.key.len())?;
                     let score = zero_if_nan(decode_score(&item.value) * weight);
                     if let Some(score) = self.look_up(request, looked_up, &item.key, score)? {
                         scores

@@ -13,6 +13,7 @@
 //! Assumes: a command that has changed a collection either saves it or aborts its request.
 
 mod node;
+mod rebuild;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -165,7 +166,7 @@ pub(crate) fn copy_value(
 
 /// A collection during one command. Changes reach its pages at once, and its header in `save`.
 pub(crate) struct Collection<'k> {
-    key: &'k [u8],
+    pub key: &'k [u8],
     value_type: ValueType,
     exists: bool,
     expires: Option<u64>,

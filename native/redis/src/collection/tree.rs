@@ -315,7 +315,7 @@ impl TreeWriter<'_> {
     }
 
     /// Moves the root's entries into pages until it is small enough for the header.
-    fn grow_root(&mut self, growth: Growth) -> RedisResult<()> {
+    pub fn grow_root(&mut self, growth: Growth) -> RedisResult<()> {
         while self.root.node.len() > root_bytes_max(&self.root.node) {
             let old_root = std::mem::take(&mut self.root.node);
             let height = node::height(&old_root).checked_add(1).ok_or(MALFORMED)?;

@@ -1,7 +1,10 @@
 //! The commands that manage consumer groups and their pending entries.
 
 use super::group::{Group, Pending, UNKNOWN_COUNT, idle_ms};
-use super::stream::{Id, entry_reply, id_reply, parse_id, parse_id_range, parse_ids};
+use super::stream::{
+    DELIVERED_BYTES_MAX, Id, delivered_bytes, entry_reply, id_reply, parse_id, parse_id_range,
+    parse_ids,
+};
 use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name};
 use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
 
@@ -200,6 +203,8 @@ struct Claim<'a> {
     returns_only_ids: bool,
     claimed: Vec<Reply>,
     deleted: Vec<Reply>,
+    /// What the attempts count towards `DELIVERED_BYTES_MAX`.
+    bytes: usize,
 }
 
 impl<'a> Claim<'a> {
@@ -213,6 +218,7 @@ impl<'a> Claim<'a> {
             returns_only_ids: false,
             claimed: Vec::new(),
             deleted: Vec::new(),
+            bytes: 0,
         })
     }
 
@@ -223,7 +229,10 @@ impl<'a> Claim<'a> {
         group: &mut Group<'_>,
         id: Id,
     ) -> RedisResult<()> {
-        let Some(fields) = group.stream.fields(request, id)? else {
+        let fields = group.stream.fields(request, id)?;
+        // Examining an entry is limited only by the budget, which is much larger than a reply.
+        self.bytes += fields.as_ref().map_or(0, Vec::len) / 16 + group.pending_bytes(self.consumer);
+        let Some(fields) = fields else {
             self.deleted.push(id_reply(id));
             return group.remove_pending(request, id).map(drop);
         };
@@ -249,6 +258,7 @@ impl<'a> Claim<'a> {
         self.claimed.push(if self.returns_only_ids {
             id_reply(id)
         } else {
+            self.bytes += delivered_bytes(&fields);
             entry_reply(request, id, &fields)?
         });
         Ok(())
@@ -329,13 +339,18 @@ pub(super) fn auto_claim(
         return command_error(INVALID_COUNT);
     };
     let mut group = open_existing(request, key, name, "")?;
+    // No more attempts than this fit `DELIVERED_BYTES_MAX`.
+    let attempts = attempts.min(1 + DELIVERED_BYTES_MAX / group.pending_bytes(consumer));
     let ranks = group.pending_ranks(request, None, ids)?.take(attempts + 1);
     let ids = ranks
         .map(|rank| Ok(group.pending_at(request, rank)?.id))
         .collect::<RedisResult<Vec<_>>>()?;
     let mut cursor = 0;
     for (index, id) in ids.into_iter().enumerate() {
-        if index == attempts || claim.claimed.len() + claim.deleted.len() == count {
+        if index == attempts
+            || claim.claimed.len() + claim.deleted.len() == count
+            || claim.bytes >= DELIVERED_BYTES_MAX
+        {
             cursor = id;
             break;
         }

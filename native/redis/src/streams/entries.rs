@@ -106,7 +106,7 @@ impl TrimOptions {
                 },
             )?;
         }
-        stream.collection.remove_range(request, ENTRIES, 0..count)?;
+        stream.collection.trim(request, count..stream.len())?;
         Ok(count)
     }
 }

@@ -242,6 +242,11 @@ impl<'k> Group<'k> {
 
     // Pending entries.
 
+    /// Returns what the work on one pending entry counts towards `DELIVERED_BYTES_MAX`.
+    pub fn pending_bytes(&self, consumer: &[u8]) -> usize {
+        384 + 4 * (self.stream.collection.key.len() + self.name.len() + consumer.len())
+    }
+
     /// Returns the ranks, for `pending_at`, of the pending entries of one consumer or of all.
     pub fn pending_ranks(
         &self,

@@ -2,15 +2,13 @@
 
 use super::consumers::open_existing;
 use super::group::{Group, Pending};
-use super::stream::{ENTRIES, Id, Stream, entries_reply, entry_reply, id_in, id_reply, parse_id};
+use super::stream::{
+    DELIVERED_BYTES_MAX, ENTRIES, Id, Stream, delivered_bytes, entries_reply, entry_reply, id_in,
+    id_reply, parse_id,
+};
 use crate::arguments::{SYNTAX_ERROR, integer, lowercase_name};
 use crate::collection::{Direction, Item};
 use crate::{RedisResult, Reply, Request, command_error, parse_number};
-
-/// Limits on the new entries of one command. A client that is far behind gets them in several
-/// replies, as with COUNT, instead of exceeding the limits of a request forever.
-const NEW_BYTES_MAX: usize = 1024 * 1024;
-const NEW_ENTRY_OVERHEAD_BYTES: usize = 128;
 
 struct Read<'a> {
     count: usize,
@@ -110,7 +108,12 @@ impl<'a> Read<'a> {
     ) -> RedisResult<Option<Reply>> {
         let Some([name, consumer]) = self.group else {
             let stream = Stream::open(request, key)?;
-            let entries = self.entries_after(request, &stream, id.unwrap_or(stream.last_id))?;
+            let entries = self.entries_after(
+                request,
+                &stream,
+                id.unwrap_or(stream.last_id),
+                /* pending_bytes */ 0,
+            )?;
             return reply_unless_empty(request, &entries);
         };
         let mut group = Group::open(request, key, name)?;
@@ -127,9 +130,10 @@ impl<'a> Read<'a> {
         request: &mut Request<'_>,
         stream: &Stream<'_>,
         id: Id,
+        pending_bytes: usize,
     ) -> RedisResult<Vec<Item>> {
         let mut entries = Vec::new();
-        if id < stream.last_id && self.new_bytes < NEW_BYTES_MAX {
+        if id < stream.last_id && self.new_bytes < DELIVERED_BYTES_MAX {
             let ranks = stream.ranks(request, ENTRIES, &[], id + 1..=Id::MAX)?;
             stream.collection.visit(
                 request,
@@ -141,8 +145,8 @@ impl<'a> Read<'a> {
                         key: key.into(),
                         value: value.into(),
                     });
-                    self.new_bytes += NEW_ENTRY_OVERHEAD_BYTES + 2 * value.len();
-                    entries.len() < self.count && self.new_bytes < NEW_BYTES_MAX
+                    self.new_bytes += delivered_bytes(value) + pending_bytes;
+                    entries.len() < self.count && self.new_bytes < DELIVERED_BYTES_MAX
                 },
             )?;
         }
@@ -155,7 +159,12 @@ impl<'a> Read<'a> {
         group: &mut Group<'_>,
         consumer: &[u8],
     ) -> RedisResult<Option<Reply>> {
-        let entries = self.entries_after(request, &group.stream, group.last_delivered)?;
+        let entries = self.entries_after(
+            request,
+            &group.stream,
+            group.last_delivered,
+            group.pending_bytes(consumer),
+        )?;
         let first_id = group.stream.edge_id(request, Direction::Forward)?;
         for id in entries.iter().map(|entry| id_in(&entry.key)) {
             group.advance(id, first_id);

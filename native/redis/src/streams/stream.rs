@@ -10,6 +10,15 @@ pub(super) const ENTRIES: Tree = Tree::Primary;
 /// The cost of returning a field or its value, in addition to its length.
 const FIELD_COST: usize = 32;
 
+/// The limit on the entries that one command delivers. A client that is far behind gets them in
+/// several replies, as with COUNT, instead of exceeding the limits of a request forever.
+pub(super) const DELIVERED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Returns what an entry counts towards `DELIVERED_BYTES_MAX`.
+pub(super) fn delivered_bytes(fields: &[u8]) -> usize {
+    128 + 2 * fields.len()
+}
+
 /// Milliseconds in the upper half, and a sequence number in the lower half.
 pub(super) type Id = u128;
 
