@@ -16,7 +16,11 @@ export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
     heartbeatIntervalMs: options.heartbeatIntervalMs,
     inflightBatchesMax: options.inflightBatchesMax,
     storage: {
-      segmentBytes: options.segmentBytes,
+      // A cross-shard request can put the whole job queue into one entry, which must fit into half a segment.
+      segmentBytes: Math.max(
+        options.segmentBytes,
+        options.queueClients > 0 && options.placementEveryMs > 0 ? 2 ** 20 : 0,
+      ),
       tailBytes: options.tailBytes,
       frameBytesMax: options.frameBytesMax,
       queueBytesMax: options.queueBytesMax,

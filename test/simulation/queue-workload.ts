@@ -20,6 +20,8 @@ import { RedisClient, type RedisCommand, type RedisReply } from './redis-client.
 const KEYS = ['a~waiting', 'l~active', 'r~done', 'a~events', 'a~jobs', 'a~data', 'l~copy'] as const;
 const [WAITING, ACTIVE, DONE, EVENTS, JOBS, DATA, COPY] = KEYS;
 const PAUSE_MS = 300;
+/** Keeps all collections together at about 300 KB. See `segmentBytes` in node-options.ts. */
+const JOBS_MAX = 120;
 const STAGE = { added: 0, claimed: 1, finished: 2 } as const;
 
 /** The padding makes the script long enough to be stored by its digest. */
@@ -66,6 +68,7 @@ export class QueueWorkload {
   }
 
   readonly #add = async (id: number): Promise<void> => {
+    if (this.#jobCount >= JOBS_MAX) return;
     const prng = this.#prng;
     const newJob = (): string => `${++this.#jobCount}`.padEnd(prng.pick([8, 200, 200, 1200]), '.');
     const jobs = Array.from({ length: 1 + prng.below(4) }, newJob);
