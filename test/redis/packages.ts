@@ -290,14 +290,18 @@ export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Pr
     // A job whose delivery was lost with the leader is run again once it counts as stalled.
     const settings = { stalledInterval: 1_000, lockDuration: 5_000, maxStalledCount: 100 };
     const redis = { ...ioredisOptions(target), maxRetriesPerRequest: null, enableReadyCheck: false };
+    const clients: Redis[] = [];
     const createClient = () => {
       const client = new Redis(redis).on('error', ignore);
-      target.addCleanup(() => client.disconnect());
+      clients.push(client);
       return client;
     };
     const queue = new Bull<{ text: string }>('texts', { createClient, settings }).on('error', ignore);
     queue.process(async ({ data }) => data.text.toUpperCase()).catch(ignore);
-    target.addCleanup(() => queue.close());
+    target.addCleanup(async () => {
+      await queue.close(/* doNotWaitJobs */ true);
+      for (const client of clients) client.disconnect();
+    });
     return async (text) => {
       const job = await queue.add({ text });
       assert.equal(await job.finished(), text.toUpperCase());

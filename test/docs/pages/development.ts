@@ -232,6 +232,12 @@ export const DEVELOPMENT_DOC_TESTS: DocTests = {
     await machine1.start(sandbox.programCommand(takeSnippet('sentinels'), reads), /hello hello/);
   },
 
+  async 'docs/how-to/develop/job-queues.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft cluster --redis-port-base 6379');
+    await machine1.start(sandbox.programCommand(takeSnippet('new Worker')), /sent to ada/);
+  },
+
   async 'docs/how-to/develop/other-languages.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     await machine1.start(takeSnippet('eraft cluster'));

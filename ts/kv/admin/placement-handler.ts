@@ -1,5 +1,7 @@
+import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
 import { mayVote } from '../../base/labels.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
@@ -7,6 +9,7 @@ import type { NodeLimits } from '../../multiraft/options.js';
 import { PlacementController } from '../../placement/controller.js';
 import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
+import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
@@ -16,9 +19,6 @@ import type { InternalClient } from '../internal-client.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
 import { findQueuePrefix } from '../split/queue-prefix.js';
-import { base64ToLatin1Key } from '../../placement/split-rules.js';
-import { formatKey } from '../../base/format-key.js';
-import { fromLatin1 } from '../../base/bytes.js';
 import { SystemKeyClient } from './system-keys.js';
 
 const SHARDS_PER_NODE_MAX = 5_000;
