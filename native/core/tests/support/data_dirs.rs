@@ -80,7 +80,7 @@ impl DataDir {
     }
 
     /// Seeds the engine's random choices, such as the ids that it generates.
-    pub fn with_random_seed(&mut self, seed: u8) -> DataDir {
+    pub fn with_random_seed(&self, seed: u8) -> DataDir {
         self.with_options(|options| options.entropy = [seed; 32])
     }
 
