@@ -7,6 +7,8 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { RangeRestore } from '../../ts/cli/restore/range-restore.js';
 import type { CollectionWriter } from '../../ts/cli/transfer/collection-parts.js';
 import { Exporter } from '../../ts/cli/transfer/exporter.js';
+import { readAll } from '../../ts/client/collections/elements.js';
+import { querySource } from '../../ts/client/collections/query.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import { describeCollections, fillCollections } from './sample-collections.js';
 import { positionIn, transferTest } from './transfer.js';
@@ -96,5 +98,37 @@ transferTest('a restore stops writing a collection that another client changes',
     const restore = new RangeRestore(store.namespace('saved/'), store, writer, options);
     await restore.run();
     assert.deepEqual([restore.counts.conflicts, await store.redis('lindex', 'list', -1)], [1, 'concurrent']);
+  }
+});
+
+transferTest('a stream with a long key can be imported from its export', async ({ store, run }) => {
+  const key = 'k'.repeat(4_096);
+  for (let i = 0; i < 10; i++)
+    await store.redis('eval', "for i = 1, 100 do redis.call('xadd', KEYS[1], '*', 'n', i) end", 1, key);
+  const { stdout } = await run(['export']);
+  await store.delete(key);
+  const { stderr } = await run(['import', '-'], stdout);
+  assert.equal(await store.redis('xlen', key), 1_000, stderr);
+});
+
+transferTest('a group with more consumers than fit into a reply keeps its pending entries', async ({ store, run }) => {
+  await store.redis('xadd', 's', '1-1', 'n', 1);
+  await store.redis('xgroup', 'create', 's', 'g', 0);
+  await store.redis('xreadgroup', 'group', 'g', 'ada', 'streams', 's', '>');
+  await Promise.all(LONG.map((name) => store.redis('xgroup', 'createconsumer', 's', 'g', name.padEnd(1_500))));
+  const { code, stdout, stderr } = await run(['export']);
+  assert.equal(code, EXIT.ok, stderr);
+  await store.delete('s');
+  await run(['import', '-'], stdout);
+  assert.deepEqual(await store.redis('xpending', 's', 'g'), [1, '1-1', '1-1', [['ada', '1']]]);
+});
+
+transferTest('reading a list fails if its elements shift between two pages', async ({ store }) => {
+  await store.redis('rpush', 'list', ...LONG);
+  for (const shift of [() => store.redis('lpop', 'list'), () => store.redis('lpush', 'list', 'new')]) {
+    const pages = readAll(querySource(store, { key: Buffer.from('list'), collection: 'list' }));
+    await pages.next();
+    await shift();
+    await assert.rejects(pages.next(), { code: 'ERAFT_CONFLICT' });
   }
 });

@@ -39,10 +39,12 @@ const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4]
 /** Yields at least one part. */
 export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {
   const { key, collection } = source;
+  // Each element of a stream is written by its own command, which repeats the key.
+  const keyBytes = collection === 'stream' ? key.length : 0;
   let [part, bytes, elements] = [0, 0, [] as Element[]];
   for await (const page of readAll(source)) {
     for (const element of page) {
-      const size = elementBytes(element) + 4 * element.length;
+      const size = keyBytes + elementBytes(element) + 4 * element.length;
       if (elements.length === PART_ELEMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES)) {
         yield { key, collection, part: part++, more: true, elements };
         [bytes, elements] = [0, []];

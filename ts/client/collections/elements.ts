@@ -1,7 +1,8 @@
 // Reads a collection of any size in bounded steps. It uses only standard Redis commands, so it works on eraft
 // (query.ts) and on a real Redis. docs/how-to/operate/import-export.md specifies the elements of each type.
-import type { Bytes } from '../../base/bytes.js';
+import { type Bytes, equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
 import { MiB } from '../../base/limits.js';
 import type { CollectionType, RedisWord } from '../key-value.js';
 
@@ -21,6 +22,8 @@ export interface ElementPage {
   readonly elements: readonly Element[];
   /** Undefined after the last page. */
   readonly cursor: string | undefined;
+  /** If the cursor is a rank, the item or member that has this rank. */
+  readonly nextItem?: Bytes | undefined;
 }
 
 const LENGTH_COMMANDS = { hash: 'hlen', list: 'llen', set: 'scard', zset: 'zcard', stream: 'xlen' };
@@ -34,6 +37,8 @@ export const textOf = (word: unknown): string =>
 
 export const elementBytes = (element: Element): number =>
   element.reduce((sum, word) => sum + Buffer.byteLength(word), 0);
+
+const isTooLarge = (error: unknown): boolean => EraftError.is(error) && error.code === 'ERAFT_FRAME_TOO_LARGE';
 
 export async function readLength(source: CollectionSource): Promise<number> {
   return (await source.call(LENGTH_COMMANDS[source.collection], source.key)) as number;
@@ -50,7 +55,7 @@ export async function readPage(
     if (source.collection === 'hash' || source.collection === 'set') return await readByCursor(source, cursor, count);
     return await readByRank(source, Number(cursor ?? 0), count);
   } catch (error) {
-    if (count === 1 || !EraftError.is(error) || error.code !== 'ERAFT_FRAME_TOO_LARGE') throw error;
+    if (count === 1 || !isTooLarge(error)) throw error;
     return await readPage(source, cursor, Math.ceil(count / 4));
   }
 }
@@ -58,15 +63,27 @@ export async function readPage(
 /** Yields everything that is needed to recreate the collection. */
 export async function* readAll(source: CollectionSource): AsyncGenerator<readonly Element[]> {
   let cursor: string | undefined;
+  let nextItem: Bytes | undefined;
   let count = COUNT.first;
   do {
     const page: ElementPage = await readPage(source, cursor, count);
+    if (nextItem !== undefined) assertStartsWith(source, page, nextItem);
     yield page.elements;
     const bytes = page.elements.reduce((sum, element) => sum + elementBytes(element), 1);
     count = Math.min(COUNT.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
-    cursor = page.cursor;
+    ({ cursor, nextItem } = page);
   } while (cursor !== undefined);
   if (source.collection === 'stream') yield* readStreamState(source);
+}
+
+/** A push or pop in a running Redis shifts the ranks, which would repeat or omit elements that nobody has changed. */
+function assertStartsWith({ key, collection }: CollectionSource, page: ElementPage, item: Bytes): void {
+  const first = page.elements[0]?.[0];
+  if (first !== undefined && equalBytes(Buffer.from(first), Buffer.from(item))) return;
+  throw new EraftError(
+    'ERAFT_CONFLICT',
+    `the ${collection} ${formatKey(key)} changed while it was read; stop the applications that write it, and try again`,
+  );
 }
 
 export function groupsOf<T>(items: readonly T[], size: number): T[][] {
@@ -87,7 +104,8 @@ async function readByRank(source: CollectionSource, first: number, count: number
     source.collection === 'list'
       ? groupsOf((await source.call('lrange', ...range)) as Bytes[], 1)
       : groupsOf((await source.call('zrange', ...range, 'withscores')) as Bytes[], 2);
-  return { elements: elements.slice(0, count), cursor: elements.length > count ? String(first + count) : undefined };
+  const next = elements[count];
+  return { elements: elements.slice(0, count), cursor: next && String(first + count), nextItem: next?.[0] };
 }
 
 async function readEntries(source: CollectionSource, cursor: string | undefined, count: number): Promise<ElementPage> {
@@ -116,9 +134,22 @@ async function* readStreamState(source: CollectionSource): AsyncGenerator<Elemen
   for (const group of (await source.call('xinfo', 'groups', key)) as unknown[]) {
     const [name = '', ...position] = pick(group, 'name', 'last-delivered-id', 'entries-read');
     yield [['group', name, ...position]];
-    const consumers = (await source.call('xinfo', 'consumers', key, name)) as unknown[];
-    yield consumers.map((consumer) => ['consumer', name, ...pick(consumer, 'name')]);
+    yield await readConsumers(source, name);
     yield* readPending(source, name);
+  }
+}
+
+/**
+ * Returns nothing if the consumers exceed one reply, because XINFO has no cursor. A pending entry recreates its
+ * consumer. Any other consumer has only a name, and is created again by its next read.
+ */
+async function readConsumers(source: CollectionSource, group: Bytes): Promise<Element[]> {
+  try {
+    const consumers = (await source.call('xinfo', 'consumers', source.key, group)) as unknown[];
+    return consumers.map((consumer) => ['consumer', group, ...pick(consumer, 'name')]);
+  } catch (error) {
+    if (isTooLarge(error)) return [];
+    throw error;
   }
 }
 
