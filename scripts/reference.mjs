@@ -13,8 +13,8 @@ import { ADVICE } from '../build/ts/cli/error-advice.js';
 import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
 import { buildProgram } from '../build/ts/cli/program.js';
-import { renderMetrics } from '../build/ts/server/metrics.js';
 import { REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
+import { renderMetrics } from '../build/ts/server/metrics.js';
 import { commandTable } from '../build/ts/server/redis/server.js';
 
 const ROOT = new URL('..', import.meta.url);

@@ -1,13 +1,13 @@
 // The Redis server's access to the store: eraft's own client API, plus Redis commands that go through the Raft log and
 // are interpreted by the state machine (native/core/src/store/apply/redis.rs).
 import { KeyValueClient, type KeyValueClientOptions } from '../../client/key-value-client.js';
+import { resolveRange } from '../../client/range.js';
 import type { RedisRequest } from '../../client/redis/request.js';
 import type { RedisResult } from '../../client/redis/result.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
-import { resolveRange } from '../../client/range.js';
 import { CHANGE } from '../../proto/change-frames.js';
-import type { WatchKey } from './wait-queues.js';
 import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
+import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
 export type { RedisRequest, RedisResult };
