@@ -1,6 +1,16 @@
 /** The tests of the Redis suite that eraft does not pass. Maps each reason to substrings of the test names. */
 export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
   'values are limited to 1 MiB': ['Very big payload in GET/SET'],
+  'a blocked client is served after the write, not atomically with it': [
+    'Linked LMOVEs',
+    'Circular BRPOPLPUSH',
+    'PUSH resulting from BRPOPLPUSH affect WATCH',
+  ],
+  'XREADGROUP reports a deleted stream as NOGROUP or WRONGTYPE, as Redis 7.2 does': [
+    'Blocking XREADGROUP: key deleted',
+    'Blocking XREADGROUP: key type changed',
+    'Blocking XREADGROUP: flushed DB',
+  ],
   'the command is not supported': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
   'an unconditional write does not check whether its key is new': ['Keyspace notifications: new key test'],
   'loadstring and cjson settings are not supported': ['Binary code loading failed', 'JSON smoke test'],

@@ -1,12 +1,15 @@
 // Runs Redis's own test suite against eraft. Requires tclsh.
 //
-// Usage: npm run test:redis-suite [-- --source DIRECTORY] [--verbose]
+// Usage: npm run test:redis-suite [-- --source DIRECTORY] [--data DIRECTORY] [--unit NAME]... [--verbose]
 //
 // By default, the Redis sources of Debian 12 are downloaded into the user's cache directory. `--source` names a
 // directory with the Redis 7.0 sources instead. A test is skipped if it uses a command that eraft does not support, or
 // if differences.ts lists it. All other tests must pass.
+//
+// The suite waits for each of several hundred thousand writes. It is faster with `--data /dev/shm`, which puts the
+// store's temporary directory in memory.
 import { execFileSync } from 'node:child_process';
-import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../../bench/lib/competitors.js';
@@ -18,7 +21,14 @@ import { readText } from '../../support/sources.js';
 import { DIFFERENCES } from './differences.js';
 
 /** The files to run, in Redis's tests/unit directory. */
-const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];
+const UNITS = [
+  ...['string', 'incr', 'hash', 'list', 'list-2', 'list-3', 'set', 'zset', 'stream', 'stream-cgroups'].map(
+    (type) => `type/${type}`,
+  ),
+  ...['sort', 'bitops', 'bitfield', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'],
+];
+/** These units run in databases 9 and 10, and the others in database 0. */
+const UNITS_WITH_SELECT = ['keyspace', 'multi'];
 const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg';
 /** In Redis's test runner, a leading `-` excludes the tests with that tag. */
 const EXCLUDED_TAGS = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
@@ -54,7 +64,11 @@ function copyTestsWithFilter(source: string, directory: string): void {
   cpSync(join(source, 'tests'), join(directory, 'tests'), { recursive: true });
   const edit = (file: string, from: string, to: string): void => {
     const path = join(directory, 'tests', file);
-    writeFileSync(path, readFileSync(path, 'latin1').replace(from, to), 'latin1');
+    writeFileSync(
+      path,
+      readFileSync(path, 'latin1').replace(from, () => to),
+      'latin1',
+    );
   };
   // Removes the runner's FUNCTION FLUSH call, because eraft does not support FUNCTION.
   edit('support/server.tcl', 'r function flush', '');
@@ -73,25 +87,30 @@ function copyTestsWithFilter(source: string, directory: string): void {
   // The Tcl variables that filter.tcl reads: a pattern of the unsupported commands, and substrings of the names of the
   // tests to skip.
   const tclVariables = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
-  appendFileSync(
-    join(directory, 'tests/support/test.tcl'),
-    `\n${tclVariables}\n${readText('test/redis/suite/filter.tcl')}`,
-  );
+  const anchor = 'proc reconnect '; // It follows the procedures that the filter wraps.
+  edit('test_helper.tcl', anchor, `${tclVariables}\n${readText('test/redis/suite/filter.tcl')}\n${anchor}`);
 }
 
 const { values } = parseArgs({
-  options: { source: { type: 'string' }, verbose: { type: 'boolean' } },
+  options: {
+    source: { type: 'string' },
+    data: { type: 'string' },
+    unit: { type: 'string', multiple: true },
+    verbose: { type: 'boolean' },
+  },
   allowPositionals: false,
 });
 const workspace = new Workspace('suite');
+const dataDir = mkdtempSync(join(values.data ?? workspace.dir, 'data-'));
+process.once('exit', () => rmSync(dataDir, { recursive: true, force: true }));
 try {
   copyTestsWithFilter(values.source ?? (await fetchSources(workspace)), workspace.dir);
-  await using store = await Store.open({ dir: join(workspace.dir, 'data') });
+  await using store = await Store.open({ dir: dataDir });
   const port = await freePort();
   await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });
-  for (const unit of UNITS) {
+  for (const unit of values.unit ?? UNITS) {
     // `--durable` continues after a failed test. The `--ignore` flags skip checks of Redis's internals.
-    const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
+    const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit}${UNITS_WITH_SELECT.includes(unit) ? '' : ' --singledb'} --ignore-encoding --ignore-digest --durable --timeout 300`;
     const options = { cwd: workspace.dir, env: { ...process.env, TERM: 'dumb' } };
     const runner = workspace.start(
       'tclsh',
