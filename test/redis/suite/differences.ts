@@ -11,6 +11,10 @@ export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
     'Blocking XREADGROUP: key type changed',
     'Blocking XREADGROUP: flushed DB',
   ],
+  'the test assumes that a command has blocked before the next one on another connection runs': [
+    'Blocking XREAD: key type changed with SET',
+  ],
+  'a script may call a blocking command, which returns at once': ["Scripts can't run b", "Scripts can't run XREAD"],
   'the command is not supported': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
   'an unconditional write does not check whether its key is new': ['Keyspace notifications: new key test'],
   'loadstring and cjson settings are not supported': ['Binary code loading failed', 'JSON smoke test'],
