@@ -136,3 +136,17 @@ redisTest('BullMQ flows complete with their parents and children in different sh
     await Promise.all(all.map((part) => part.close()));
   }
 });
+
+redisTest(
+  'pipelined scripts keep their order while some of them discover keys in another shard',
+  async ({ store, redis }) => {
+    await store.cluster.split('m');
+    const script = "if ARGV[1] % 10 == 0 then redis.call('incr', 'z') end return redis.call('rpush', KEYS[1], ARGV[1])";
+    // The node orders scripts differently once it has seen an undeclared key.
+    for (const key of ['a', 'b']) {
+      const replies = await Promise.all(times(50, (i) => [redis.eval(script, 1, key, i), redis.llen(key)]).flat());
+      assert.deepEqual(replies, times(50, (i) => [i + 1, i + 1]).flat());
+    }
+    assert.equal(await redis.get('z'), '10');
+  },
+);

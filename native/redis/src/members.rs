@@ -78,10 +78,11 @@ impl<'k> Members<'k> {
                 .put(request, TREE, &hashed_key(member), value);
         }
         let (mut rank, old) = self.search_small(request, |key| key == member)?;
-        let bytes = self
-            .collection
-            .bytes()
-            .saturating_add(member.len() + value.len());
+        let bytes = self.collection.bytes().saturating_add(
+            old.as_ref().map_or(member.len() + value.len(), |old| {
+                value.len().saturating_sub(old.len())
+            }),
+        );
         if old.as_deref() == Some(value) {
             return Ok(old);
         }
@@ -360,6 +361,7 @@ pub(super) fn scan(
     };
     let members = Members::open(request, key, value_type)?;
     let (mut pattern, mut count) = (None, 10);
+    // As in Redis, the options are not parsed if the key is missing.
     while let Some(option) = options
         .split_off_first()
         .filter(|_| members.collection.exists())

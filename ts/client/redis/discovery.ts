@@ -48,8 +48,8 @@ export class Discovery {
     return this.#routingKey;
   }
 
-  /** Adds the report of an execution. Returns an error if the request must not be tried again. */
-  add({ report = '', revision }: RedisResult): RedisError | undefined {
+  /** Adds the report of an execution. @throws RedisError if the request must not be tried again. */
+  add({ report = '', revision }: RedisResult): void {
     this.#seed ||= revision;
     const bytes = fromLatin1(report);
     for (let offset = 0; offset + ENTRY_HEADER_BYTES <= bytes.length; ) {
@@ -61,8 +61,8 @@ export class Discovery {
     }
     const declarations = this.declarations();
     const fits = declarations.length <= KEYS_MAX && commandsBytes(declarations) <= BYTES_MAX;
-    if (++this.#executions < EXECUTIONS_MAX && fits) return undefined;
-    return new RedisError(
+    if (++this.#executions < EXECUTIONS_MAX && fits) return;
+    throw new RedisError(
       `CROSSSLOT the request needs too many undeclared keys or elements from other shards (the limits are ${KEYS_MAX} keys and ${EXECUTIONS_MAX} executions); nothing was changed. Pass all keys in KEYS, or divide the work`,
     );
   }

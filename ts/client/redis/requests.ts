@@ -11,7 +11,7 @@ import { DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisReques
 import { type RedisResult, throwRedisError } from './result.js';
 import { ScriptDigests } from './scripts.js';
 import { RequestSequence } from './sequence.js';
-import { type OnSubmitted, Submission, type WritePath } from './submission.js';
+import { type OnDiscovery, Submission, type WritePath } from './submission.js';
 
 /** A request whose keys are stable rarely needs more executions than this. */
 const CONCURRENT_EXECUTIONS_MAX = 6;
@@ -48,34 +48,45 @@ export class RedisRequests {
    */
   run(request: RedisRequest, timeMs: number): Promise<RedisResult> {
     return new Promise((resolve, reject) => {
-      const onResult: OnSubmitted = (result, discovery) =>
-        resolve(discovery === undefined ? result : this.#discoverKeys(request, discovery, timeMs));
-      this.#submit(request, /* discovery */ undefined, timeMs, onResult, reject);
+      const { sequence = this.createSequence() } = request;
+      sequence.add(
+        new Submission(
+          this.#path,
+          sequence,
+          request,
+          /* discovery */ undefined,
+          timeMs,
+          resolve,
+          reject,
+          this.#onDiscovery,
+        ),
+      );
     });
   }
 
-  async #discoverKeys(request: RedisRequest, discovery: Discovery, timeMs: number): Promise<RedisResult> {
-    this.#validateKeyCount(request);
+  readonly #onDiscovery: OnDiscovery = (submission, discovery) => {
+    if (discovery.executions === 1) this.#validateKeyCount(submission.request);
     this.hasSeenUndeclaredKeys = true;
+    return discovery.executions < CONCURRENT_EXECUTIONS_MAX ? undefined : this.#retryAlone(submission, discovery);
+  };
+
+  /**
+   * Runs the further retries of one script one at a time. If the script derives keys in several shards from a counter,
+   * concurrent runs would keep changing the keys that it needs.
+   */
+  async #retryAlone({ request, timeMs }: Submission, discovery: Discovery): Promise<RedisResult> {
     const deadline = this.#clock.now() + (request.timeoutMs ?? this.#path.timeoutMs);
-    const retryUpTo = async (executions: number): Promise<RedisResult> => {
-      while (this.#clock.now() <= deadline) {
-        const result = await this.#runOnce(request, discovery, timeMs);
-        if (result.report === undefined || discovery.executions >= executions) return result;
-      }
-      return throwRedisError(
-        'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
-      );
-    };
+    const run = () =>
+      new Promise<RedisResult>((resolve, reject) => {
+        if (this.#clock.now() > deadline)
+          throwRedisError(
+            'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
+          );
+        const sequence = this.createSequence();
+        sequence.add(new Submission(this.#path, sequence, request, discovery, timeMs, resolve, reject));
+      });
     const source = request.commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
     const script = createHash('sha1').update(source).digest('hex');
-    if (!this.#retriesByScript.has(script)) {
-      const result = await retryUpTo(CONCURRENT_EXECUTIONS_MAX);
-      if (result.report === undefined) return result;
-    }
-    // Run further retries of one script one at a time. If the script derives keys in several shards from a counter,
-    // concurrent runs would keep changing the keys that it needs.
-    const run = (): Promise<RedisResult> => retryUpTo(Number.POSITIVE_INFINITY);
     const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);
     this.#retriesByScript.set(script, retry);
     return await retry.finally(
@@ -91,20 +102,5 @@ export class RedisRequests {
       throwRedisError(
         `CROSSSLOT more than ${DECLARED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`,
       );
-  }
-
-  #runOnce(request: RedisRequest, discovery: Discovery, timeMs: number): Promise<RedisResult> {
-    return new Promise((resolve, reject) => this.#submit(request, discovery, timeMs, resolve, reject));
-  }
-
-  #submit(
-    request: RedisRequest,
-    discovery: Discovery | undefined,
-    timeMs: number,
-    resolve: OnSubmitted,
-    reject: (error: unknown) => void,
-  ): void {
-    const { sequence = this.createSequence() } = request;
-    sequence.add(new Submission(this.#path, sequence, request, discovery, timeMs, resolve, reject));
   }
 }

@@ -13,7 +13,7 @@ export function throwRedisError(message: string): never {
   throw new RedisError(message);
 }
 
-const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2, keyMissing: 3 } as const;
+const RESULT_STATUS = { done: 0, watchedKeyChanged: 1, rolledBack: 2 } as const;
 /** Added to the status of a request that has run FLUSHDB or FLUSHALL. */
 const STATUS_FLUSHED = 4;
 /** The statuses that stand for `COMMAND_STATUS.retryLater`. They are not part of the protocol. */
@@ -50,7 +50,7 @@ export class RedisResult {
 
   /** Set if nothing was changed because the request lacked keys or pages of other shards (discovery.ts). */
   get report(): string | undefined {
-    const hasReport = this.#status === RESULT_STATUS.keyMissing || (this.isPostponed && this.#value !== '');
+    const hasReport = this.isPostponed && this.#value !== '';
     return hasReport ? this.#value : undefined;
   }
 

@@ -1,6 +1,6 @@
 // A *request sequence* keeps the Redis requests of one connection in order although shards may *postpone* them. A shard
 // postpones a request, and changes nothing, if the log entry's cost budget is used up, if the reply does not fit into
-// the response, or if the shard lacks a script.
+// the response, or if the shard lacks a script, or keys or pages of another shard.
 //
 // Requests are submitted in *runs*, each with a random id. The first postponed request *halts* its run. Once all
 // requests of that run have returned, the postponed ones are submitted again in a new run.
@@ -9,7 +9,7 @@
 // Claim:   once a shard has postponed a request, it executes no later request of the same run.
 // Why:     the shard records the run as halted, and postpones the later requests too (store/apply/halted_runs.rs). A
 //          request that takes another route, after a split or through another coordinator, first waits in the
-//          dependency queue for the earlier responses, and is taken back there if its run has halted.
+//          dependency queue for the earlier responses. If its run has halted by then, it is not sent.
 // Tested:  test/redis/requests.test.ts
 import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

@@ -23,8 +23,11 @@ export interface WritePath {
 }
 
 type OnResult = (result: RedisResult) => void;
-/** `discovery` is set if the request lacked keys, and must be submitted again. */
-export type OnSubmitted = (result: RedisResult, discovery: Discovery | undefined) => void;
+/**
+ * Called when an execution has lacked keys or pages. May throw. If it returns a promise, that promise settles the
+ * request, which keeps its place in its sequence until then. Otherwise the sequence submits the request again.
+ */
+export type OnDiscovery = (submission: Submission, discovery: Discovery) => Promise<RedisResult> | undefined;
 type OnError = (error: unknown) => void;
 
 class RedisCall extends WriteCall {
@@ -47,10 +50,11 @@ export class Submission implements SequencedRequest, Attempt {
   discovery: Discovery | undefined;
   readonly timeMs: number;
   readonly reject: OnError;
-  readonly #resolve: OnSubmitted;
+  readonly #resolve: OnResult;
+  readonly #onDiscovery: OnDiscovery | undefined;
   readonly #path: WritePath;
   readonly #sequence: RequestSequence;
-  readonly #request: RedisRequest;
+  readonly request: RedisRequest;
 
   constructor(
     path: WritePath,
@@ -58,23 +62,25 @@ export class Submission implements SequencedRequest, Attempt {
     request: RedisRequest,
     discovery: Discovery | undefined,
     timeMs: number,
-    resolve: OnSubmitted,
+    resolve: OnResult,
     reject: OnError,
+    onDiscovery?: OnDiscovery,
   ) {
     this.#path = path;
     this.#sequence = sequence;
-    this.#request = request;
+    this.request = request;
     this.discovery = discovery;
     this.timeMs = timeMs;
     this.#resolve = resolve;
     this.reject = reject;
+    this.#onDiscovery = onDiscovery;
     this.deadline = this.#newDeadline();
   }
 
   start(run: Run, isFollower: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
-    const { schedule, aclScope } = this.#request;
-    const commands = encodeRequest(this.#request, this, digests, run.id, isFollower);
+    const { schedule, aclScope } = this.request;
+    const commands = encodeRequest(this.request, this, digests, run.id, isFollower);
     const onResult: OnResult = (result) => this.#onResult(result);
     const onError: OnError = (error) => this.#onError(error);
     if (schedule === undefined || (aclScope === undefined && !hasWaited)) {
@@ -94,12 +100,12 @@ export class Submission implements SequencedRequest, Attempt {
   }
 
   #newDeadline(): number {
-    return this.#path.turn.now() + (this.#request.timeoutMs ?? this.#path.timeoutMs);
+    return this.#path.turn.now() + (this.request.timeoutMs ?? this.#path.timeoutMs);
   }
 
   #submit(commands: readonly Command[], run: Run, onResult: OnResult, onError: OnError): void {
     this.#sequence.endDelay(this);
-    const { signal, onWork } = this.#request;
+    const { signal, onWork } = this.request;
     const resolve: OnResult = (result) => {
       if (result.isPostponed) run.isHalted = true;
       onWork?.(result.work);
@@ -116,16 +122,29 @@ export class Submission implements SequencedRequest, Attempt {
   }
 
   #onResult(result: RedisResult): void {
-    const hasReport = result.report !== undefined;
-    if (hasReport) this.discovery ??= new Discovery(this.#path.shardMap);
-    const error = hasReport ? this.discovery?.add(result) : undefined;
-    if (error !== undefined) this.#onError(error);
+    if (result.report !== undefined) this.#onReport(result);
     else if (result.isPostponed) {
       this.includesSources ||= result.isScriptMissing;
       this.#sequence.onPostponed(this);
     } else {
       this.#sequence.onFinished(/* wasExecuted */ true);
-      this.#resolve(result, hasReport ? this.discovery : undefined);
+      this.#resolve(result);
+    }
+  }
+
+  #onReport(result: RedisResult): void {
+    try {
+      this.discovery ??= new Discovery(this.#path.shardMap);
+      this.discovery.add(result);
+      const retry = this.#onDiscovery?.(this, this.discovery);
+      if (retry === undefined) this.#sequence.onPostponed(this);
+      else
+        retry.then(
+          (result) => this.#onResult(result),
+          (error) => this.#onError(error),
+        );
+    } catch (error) {
+      this.#onError(error);
     }
   }
 
@@ -133,7 +152,7 @@ export class Submission implements SequencedRequest, Attempt {
     this.#sequence.endDelay(this);
     this.#sequence.onFinished(/* wasExecuted */ false);
     const isInDoubt = EraftError.is(cause) && cause.outcome === 'unknown' && cause.code !== 'ERAFT_ABORTED';
-    if (isInDoubt && cause.code !== 'ERAFT_CLOSED' && isReadOnly(this.#request))
+    if (isInDoubt && cause.code !== 'ERAFT_CLOSED' && isReadOnly(this.request))
       this.reject(new EraftError('ERAFT_READ_TIMEOUT', 'the read received no reply. Retry it', { cause }));
     else this.reject(cause);
   }

@@ -7,9 +7,9 @@ import type { Session } from './session.js';
 
 /**
  * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An
- * `exclusive` command never runs concurrently with another.
+ * `exclusive` command never runs concurrently with another. A number is the Raft group that has all declared keys.
  */
-export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive';
+export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
 export interface Command {
   /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
@@ -20,14 +20,16 @@ export interface Command {
   readonly isLogRead?: boolean;
   /**
    * True if the command can run a script. A script is retried if it uses a key that is in another shard and was not
-   * declared in KEYS. After the first such retry on this node, all commands with this flag run as `exclusive`, so that
-   * later commands cannot overtake a retry.
+   * declared in KEYS. After the first such retry on this node, a command with this flag overlaps only with those of
+   * its own shard, which keeps them from overtaking a retry.
    */
   readonly mayRetry?: boolean;
   /** True if `run` may wait for a key. It sends `replicated` itself, and so is also used under WATCH. */
   readonly mayBlock?: true;
   /** True if the command may share a request with its neighbours in a pipeline (write-combiner.ts). */
   readonly isCombinable?: boolean;
+  /** Returns the keys that the command names. Does not throw, even for invalid arguments. */
+  readonly keys?: (args: Args) => Args;
   /** Returns the permissions that the user needs to run the command. */
   readonly permissions?: (args: Args, database: number) => readonly Permission[];
   /** True if the command is written to the audit log. */

@@ -2,6 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
+import { storedKeys } from './databases.js';
 import { DATABASE_COUNT, parseDatabase } from './databases.js';
 import {
   catchToReply,
@@ -14,7 +15,7 @@ import {
 } from './replies.js';
 import { type Args, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
-import type { RedisStore } from './store.js';
+import { isValidKey, type RedisStore } from './store.js';
 
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /**
@@ -69,8 +70,8 @@ export class Dispatcher {
    *   read it would stall the pipeline for two round trips.
    */
   orderingFor(
-    { transaction }: Session,
-    { command }: ParsedCommand,
+    { transaction, database }: Session,
+    { command, args }: ParsedCommand,
     isBetweenWrites: boolean,
   ): OrderingClass | undefined {
     if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
@@ -79,14 +80,22 @@ export class Dispatcher {
     if (transaction.isWatching || transaction.hasLocalCommands) return 'exclusive';
     // A script that uses a key not declared in KEYS may be retried, and later commands must not overtake the retry. To
     // avoid the cost, this applies only once such a retry has happened on this node.
-    if (command.mayRetry && this.#store.hasSeenUndeclaredKeys) return 'exclusive';
+    if (command.mayRetry && this.#store.hasSeenUndeclaredKeys) return this.#shardClass(command, args, database);
     // Concurrent reads through the log keep their order only if there is a single log.
     if (command.runAsWrite && isBetweenWrites && this.#shardCount() <= 1) return 'write';
-    if ((command.isLogRead || transaction.isReadOnly) && this.#shardCount() > 1) return 'exclusive';
+    if ((command.isLogRead || transaction.isReadOnly) && this.#shardCount() > 1)
+      return this.#shardClass(command, args, database);
     // A PUBLISH must not overtake earlier writes, because its message may announce them. With a single shard, the log
     // guarantees that order, so PUBLISH can run concurrently with writes.
     if (command.ordering === 'publish' && this.#store.hasOneShard) return 'write';
     return command.ordering;
+  }
+
+  /** Lets a command overlap only with others that use the same log. */
+  #shardClass(command: Command, args: Args, database: number): OrderingClass {
+    const keys = storedKeys(database, command.keys?.(args) ?? []).filter(isValidKey);
+    const [group, ...others] = keys.map((key) => this.#store.groupOf(key));
+    return group !== undefined && others.every((other) => other === group) ? group : 'exclusive';
   }
 }
 

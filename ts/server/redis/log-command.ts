@@ -17,6 +17,7 @@ export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKey
     arity,
     ordering: 'write',
     isLogRead: !isWrite,
+    keys,
     mayRetry: hasUndeclaredKeys === true,
     permissions: (args, database) => [
       ...(keys === writtenKeys ? [] : needs('read', storedKeys(database, keys(args)))),

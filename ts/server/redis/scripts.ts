@@ -49,6 +49,7 @@ function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource:
     ordering: 'write',
     isLogRead: name === 'eval_ro',
     mayRetry: true,
+    keys: (args) => args.slice(3, 3 + Number(lowerCaseArg(args[2]))),
     // This is only a first check: the state machine checks each access against the user's key prefixes (`aclScope`).
     // Without declared keys, READ_EMPTY_RANGE only requires that the user may read at least one key.
     permissions: (args, database) =>

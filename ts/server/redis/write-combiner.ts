@@ -46,6 +46,7 @@ export class WriteCombiner {
     }
     const group = this.#groupOf(key);
     if (this.#open?.group !== group || this.#open.keys.length === COMMANDS_MAX) this.flush();
+    // SELECT, HELLO and AUTH flush first, so all these writes share a database, a protocol and a user.
     this.#open ??= this.#begin(group, database);
     this.#open.keys.push(key);
     const index = this.#open.commands.push(args) - 1;

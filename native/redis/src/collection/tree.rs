@@ -62,7 +62,7 @@ pub(super) struct PageUsage {
 pub(super) enum Target<'t> {
     /// The item with this rank, or the end of the tree.
     Rank(usize),
-    /// The first item whose key is not less than this one, or the end of the leaf before it.
+    /// The position of this key, or where it would be inserted. That may be the end of a leaf.
     Key(&'t [u8]),
 }
 

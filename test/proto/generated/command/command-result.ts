@@ -44,8 +44,8 @@ import * as flatbuffers from 'flatbuffers';
  * 0  the value is a list of RESP replies.
  * 1  the same, but a watched key has changed.
  * 2  rolled back. The value is the reason.
- * 3  rolled back. The value is a key of another shard, which the retry must name in a sub-command.
  * ```
+ * If it lacks keys or pages of another shard, it must be retried, and the value reports them (store/txn/discovery.rs).
  */
 export class CommandResult {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -54,7 +54,7 @@ import * as flatbuffers from 'flatbuffers';
  *                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
  *                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
  *                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
- * uses:          names another key that must be in the shard.
+ * uses:          names another key of the request. In a retry, the value is a page hint and number a random seed.
  * unchanged:     the value is the version of the key that WATCH returned.
  * users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
  *                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.

@@ -377,7 +377,8 @@ impl ApplyStates {
     }
 
     /// Called when `group` has closed an apply batch. Evicts pages until all caches fit `bytes_max`,
-    /// and returns their size. Another group that is busy evicts its own when it closes its batch.
+    /// and returns their size. Each cache may keep an equal share. A group that is locked or has
+    /// an open batch is skipped, and gives up its excess when it closes that batch.
     pub(in crate::store) fn limit_page_caches(
         &self,
         group: u32,
@@ -385,25 +386,31 @@ impl ApplyStates {
         bytes_max: usize,
     ) -> usize {
         let mut caches = self.page_caches.lock();
-        caches.retain(|(other, bytes)| *other != group && *bytes > 0);
+        caches
+            .retain(|(other, bytes)| *other != group && *bytes > 0 && self.find(*other).is_some());
+        let share = bytes_max / (caches.len() + 1);
         let mut others: usize = caches.iter().map(|(_, bytes)| bytes).sum();
         for (other, bytes) in caches.iter_mut() {
             let excess @ 1.. = (others + pages.cached_bytes()).saturating_sub(bytes_max) else {
                 break;
             };
-            let remaining = self.evict_pages(*other, excess).unwrap_or(*bytes);
+            let remaining = self
+                .evict_pages(*other, excess.min(bytes.saturating_sub(share)))
+                .unwrap_or(*bytes);
             others = others + remaining - std::mem::replace(bytes, remaining);
         }
-        pages.evict((others + pages.cached_bytes()).saturating_sub(bytes_max));
+        pages.evict(
+            pages
+                .cached_bytes()
+                .saturating_sub(share.max(bytes_max.saturating_sub(others))),
+        );
         caches.push((group, pages.cached_bytes()));
         others + pages.cached_bytes()
     }
 
     /// Returns the remaining size of the group's cache, or `None` if the group is locked.
     fn evict_pages(&self, group: u32, bytes: usize) -> Option<usize> {
-        let Some(shared) = self.find(group) else {
-            return Some(0);
-        };
+        let shared = self.find(group)?;
         let mut state = shared.state.try_lock()?;
         state.pages.evict(bytes);
         Some(state.pages.cached_bytes())

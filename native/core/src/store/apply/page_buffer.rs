@@ -7,6 +7,8 @@
 //! Why:     every write of a group's pages goes through its buffer, and an access is charged the
 //!          same whether or not the page is buffered.
 //! Assumes: a snapshot replaces the whole `ApplyState`; keys that were split off never return.
+//!          `StoredRows` fails with `Busy` until a closed batch is written, so that batch's pages
+//!          may be evicted at once.
 //! Tested:  test/scenarios/collection-pages.test.ts
 //!
 //! No stored page is empty, so an empty page stands for an absent one.
@@ -27,7 +29,8 @@ const SLOT_OVERHEAD_BYTES: usize = 192;
 #[derive(Clone, Copy)]
 pub(in crate::store) struct PageSlot(usize);
 
-/// The address of a collection's key in `PageBuffer::keys`, and a page number.
+/// A collection and a page number. Keys are interned in `PageBuffer::keys`, and each page keeps its
+/// key alive, so the address of a key identifies its collection.
 type PageId = (usize, u64);
 
 struct BufferedPage {
@@ -83,10 +86,11 @@ pub(in crate::store) struct PageBuffer {
     edited_slots: Vec<PageSlot>,
     edits: Vec<RecordedEdit>,
     edit_bytes: Vec<u8>,
-    /// The memory that the open apply batch, and all earlier ones, have added.
+    /// The bytes that the open apply batch has allocated, loaded or inserted, even if undone.
     added_bytes: usize,
+    /// The sum of all `counted_bytes`.
     cached_bytes: usize,
-    /// The size of the pages in `edited_slots`.
+    /// The sizes that the pages had when they were added to `edited_slots`.
     edited_bytes: usize,
 }
 
@@ -211,7 +215,8 @@ impl PageBuffer {
         }
     }
 
-    /// Returns the memory of the open apply batch.
+    /// Estimates the memory of the open apply batch, from two counters that overlap. The result is
+    /// zero only if the batch has neither added nor edited a page.
     pub fn memory_bytes(&self) -> usize {
         self.added_bytes.max(self.edited_bytes)
             + self.edit_bytes.len()
@@ -260,9 +265,10 @@ impl PageBuffer {
 
     fn count_or_remove(&mut self, index: usize) {
         let page = &mut self.pages[index];
-        let Some(bytes) = page.bytes.as_ref().filter(|bytes| !bytes.is_empty()) else {
+        let Some(bytes) = page.bytes.as_mut().filter(|bytes| !bytes.is_empty()) else {
             return self.remove(index);
         };
+        bytes.shrink_to(2 * bytes.len());
         let size = SLOT_OVERHEAD_BYTES + 2 * page.row_key.len() + bytes.capacity();
         self.cached_bytes =
             self.cached_bytes + size - std::mem::replace(&mut page.counted_bytes, size);

@@ -84,9 +84,6 @@ enum RedisStatus {
     Done,
     WatchedKeyChanged,
     RolledBack,
-    /// Rolled back, because the request used a key that is in another shard or is locked by a
-    /// cross-shard transaction. The result's value is a report (see `txn/discovery.rs`).
-    KeyInaccessible,
 }
 
 /// Gives `eraft_redis` access to the keys, and enforces ACL scopes and the cost budget.
@@ -261,11 +258,9 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         // The session must store the report, or a lost response would leave the outcome unknown.
         if !results.admit_redis_reply(report.len(), /* has_written */ true) {
             results.push_outcome(Outcome::rejected(RETRY_LATER));
-        } else if self.discovery.lacks_pages {
+        } else {
             // This halts the run, so that the connection's later requests do not overtake it.
             results.push_retry_with(&report);
-        } else {
-            results.push_entry(Some((RedisStatus::KeyInaccessible as u64, &report)));
         }
     }
 
