@@ -74,7 +74,8 @@ test('each watcher is woken at its first matching change, for any order of pages
         const wokenAt = watches.map(() => -1);
         // Each random page is a pair of positions. The last page covers all changes.
         for (const bounds of [...pages, [0, CHANGE_COUNT]]) {
-          watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
+          const start = Math.min(...bounds);
+          watchers.advanceThrough(pageOf(keys, start, Math.max(...bounds)), start, ({ pending }, position) => {
             wokenAt[pending.requestId] = position;
           });
         }

@@ -146,3 +146,16 @@ test('pages follow their key through a split and a move, and the new shard and l
   await deleteAndReclaim('y', node);
   for (const key of ['m', 'm\0']) await assertList(harness, key, 60);
 });
+
+test('a waiting watcher receives a change that follows the reclamation of pages', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '', options });
+  const kv = harness.textKv;
+  await push(harness, 'list', 60);
+  const changes = kv.watch({ key: 'k' })[Symbol.asyncIterator]();
+  const next = changes.next();
+  await harness.runUntilDone(kv.delete('list'));
+  await harness.runFor(SETTLE_MS);
+  const { revision } = await harness.runUntilDone(kv.put('k', 'v'));
+  assert.deepEqual((await harness.runUntilDone(next)).value, { type: 'put', key: 'k', value: 'v', revision });
+  await changes.return?.();
+});

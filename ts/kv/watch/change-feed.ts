@@ -199,7 +199,7 @@ export class ChangeFeed {
     // error message.
     const tag = tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
-      if (status === 0) this.#onScannedPage(body, applied);
+      if (status === 0) this.#onScannedPage(body, position, applied);
       else
         this.#fail(
           this.#watchers.atPosition(position),
@@ -229,8 +229,8 @@ export class ChangeFeed {
   }
 
   /** Serves the watchers that match a change in the scanned page, and advances the others past it. */
-  #onScannedPage(body: Buffer, applied: number): void {
-    const { endPosition } = this.#watchers.advanceThrough(body, ({ request, pending }, position) =>
+  #onScannedPage(body: Buffer, start: number, applied: number): void {
+    const { endPosition } = this.#watchers.advanceThrough(body, start, ({ request, pending }, position) =>
       this.#servePage({ ...request, position }, pending),
     );
     if (this.#scannedAppliedIndex < 0) this.#lastApplyPosition = endPosition;

@@ -26,9 +26,9 @@ interface Cohort {
  *
  * SAFETY: a watcher's position advances while it waits.
  * Claim:   a watcher never skips a change that matches it.
- * Why:     a cohort starts to advance only at a change that begins exactly at its position. From there every change is
- *          looked up, and a matching watcher leaves the cohort before that change.
- * Assumes: the page is unfiltered, so it contains the changes of every kind and key.
+ * Why:     a cohort starts to advance only where the page or a change begins exactly at its position. From there
+ *          every change is looked up, and a matching watcher leaves the cohort before that change.
+ * Assumes: the page contains the changes of every key, and of every kind that a watcher can receive.
  * Tested:  test/kv/watchers.test.ts
  */
 export class WatcherSet {
@@ -83,13 +83,15 @@ export class WatcherSet {
    * matching change or the end of the page. Returns the page's reader, from which the caller can get the end of the
    * change log.
    *
+   * @param start - The position from which the page was read. Its first change may come later, because the edits of
+   *   Redis collections' pages are left out.
    * @param onChange - Called for each watcher that matches the change at `position`, after the watcher has been
    *   removed. Must not add watchers.
    */
-  advanceThrough(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
+  advanceThrough(body: Buffer, start: number, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
     const page = new ChangeReader(body);
-    // The advancing cohort. It starts empty, absorbs each cohort that it passes, and receives its position at the end.
-    let cohort: Cohort = { position: 0, members: new Set() };
+    // The advancing cohort. It absorbs each cohort that it passes, and receives its position at the end.
+    let cohort = this.#mergeCohortAt({ position: 0, members: new Set() }, start);
     const matches: Watcher[] = [];
     while (page.next()) {
       const { kind, position } = page;
