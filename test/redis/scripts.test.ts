@@ -18,6 +18,7 @@ const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown]
     ['OK', '9007199254740992', ['k']],
   ],
   ['pcall(redis.call, "eval", "", 0)', [null, "ERR Unknown Redis command called from script: 'eval'"]],
+  ['redis.call("rpush", "long", ("x"):rep(7990):byte(1, -1)), redis.call("del", "long")', [7990, 1]],
   ['cjson.encode(cjson.decode([[{"a":[1,2.5,null,"x"]}]]))', ['{"a":[1,2.5,null,"x"]}']],
   ['cjson.encode({"a/\\n\\1", {}, [4] = true}), #cjson.encode("\\255")', ['["a\\/\\n\\u0001",{},null,true]', 3]],
   ['cmsgpack.pack({1, -200, {a = true}}, {}):byte(1, -1)', [0x93, 1, 0xd1, 0xff, 0x38, 0x81, 0xa1, 97, 0xc3, 0x90]],

@@ -439,8 +439,11 @@ unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
     // SAFETY: the prelude calls this function only while a script runs. Stack space is reserved
     // first. No local value has a destructor.
     unsafe {
-        // Reading a table takes two slots, a key and a value, per level of nesting.
-        luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
+        // Reading a table takes two slots, a key and a value, per level of nesting. Other values
+        // take none, so a call can have as many of them as `unpack` can return.
+        if (1..=lua_gettop(lua)).any(|index| lua_type(lua, index) == LUA_TTABLE) {
+            luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
+        }
         let mut callback_state = null_mut();
         lua_getallocf(lua, &mut callback_state);
         let callback_state = callback_state.cast::<CallbackState>();
@@ -448,6 +451,7 @@ unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
         // If the host call has set `abort_reason`, `charge_callback` now returns false, and the
         // meter jumps out of the script.
         meter::charge_pending();
+        lua_settop(lua, 0); // makes room for the results, which do not borrow from the arguments
         let results = &(*callback_state).results;
         for result in results {
             result.push(lua);
