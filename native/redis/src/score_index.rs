@@ -2,7 +2,7 @@
 //! an item for each member, whose key is the score followed by the member. A score is stored as
 //! eight bytes that sort like the number.
 
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Range, RangeBounds};
 
 use super::collection::{Direction, Item, Tree};
 use super::members::Members;
@@ -142,18 +142,23 @@ impl<'k> SortedSet<'k> {
         }
     }
 
-    /// Like `count_to_score`, for members. As in Redis, all members must have the same score.
+    /// Like `count_to_score`, for members. As in Redis, the result is unspecified unless the members
+    /// are in byte order, which is the case if their scores are equal.
     pub fn count_to_member(
         &self,
         request: &mut Request<'_>,
         end: Bound<&[u8]>,
     ) -> RedisResult<usize> {
-        let first = self.items(request, 0..1, Direction::Forward)?.pop();
-        let score = first.map_or(0.0, |item| decode_score(&item.value));
-        match end {
-            Bound::Unbounded => Ok(self.len()),
-            Bound::Included(member) => self.rank(request, score, &[member, &[0]].concat()),
-            Bound::Excluded(member) => self.rank(request, score, member),
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            let item = self.members.collection.item(request, BY_SCORE, middle)?;
+            let member = item.key.get(SCORE_BYTES..).unwrap_or_default();
+            match RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), member) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
         }
+        Ok(low)
     }
 }

@@ -15,10 +15,17 @@ export const DIFFERENCES: Readonly<Record<string, readonly string[]>> = {
     'Blocking XREAD: key type changed with SET',
   ],
   'a script may call a blocking command, which returns at once': ["Scripts can't run b", "Scripts can't run XREAD"],
+  'scores are printed with the fewest digits, as in Redis 7.2': ['ZSCORE - ', 'ZMSCORE - '],
+  'a stream has no radix tree, whose nodes determine approximate trimming in Redis': [
+    "XADD with MAXLEN option and the '~' argument",
+    'XADD with LIMIT delete entries no more than limit',
+    'XDEL fuzz test',
+  ],
   'the command is not supported': ['MULTI with SAVE', 'MULTI with SHUTDOWN'],
   'an unconditional write does not check whether its key is new': ['Keyspace notifications: new key test'],
   'loadstring and cjson settings are not supported': ['Binary code loading failed', 'JSON smoke test'],
-  'INFO does not count scripts': ['SCRIPTING FLUSH ASYNC'],
+  'the script exceeds its budget': ['cmsgpack pack/unpack smoke test'],
+  'INFO does not count scripts or changes': ['SCRIPTING FLUSH ASYNC', 'only increase dirty'],
   'all replicas must generate the same random numbers': ['random numbers are random now'],
   'a script may modify its libraries, because each script gets fresh copies': [
     'Try trick global protection',
