@@ -20,6 +20,7 @@ const EXEMPT = Object.values({
     'ts/kv/reads/read-round.ts',
     'ts/kv/reads/read-executor.ts',
     'ts/kv/measure-span.ts',
+    'ts/kv/page-reclaimer.ts',
     'ts/storage/state-machine.ts',
     'ts/transport/memory-network.ts',
     'ts/simulation/',
@@ -41,8 +42,12 @@ const EXEMPT = Object.values({
     'ts/server/redis/store.ts',
     'native/core/src/store/db/database.rs',
     'native/core/src/store/db/orphans.rs',
+    'native/core/src/store/apply/scripts.rs',
   ],
   'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
+  'the input is a result of the state machine, and an exception fails only its request': [
+    'ts/client/redis/discovery.ts',
+  ],
   'the input is a response from the node that served the web console': ['ts/console/'],
 }).flat();
 

@@ -4,7 +4,8 @@
 //! regardless of the input's size.
 //!
 //! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
-//! indirectly: `json::decode`, `parse_number`, `parse_database` and `parse_set_options`.
+//! indirectly: `json::decode`, `parse_number`, `parse_database` and `parse_set_options`, and
+//! `Field::parse` and `parse_operations` in bitmaps.rs.
 //!
 //! `fuzz_collection` covers the stored formats (collection/mod.rs, node.rs, members.rs,
 //! score_index.rs, stream.rs, group.rs, `parse_header`, `decode_score`, `Pending::decode`) and the
@@ -73,6 +74,8 @@ const COMMANDS: &[&str] = &[
     "getrange a -3 2",
     "setrange a 2 xy",
     "append a b",
+    "bitfield a overflow sat incrby i5 #2 100 get u8 3",
+    "bitpos a 1 2 -1 bit",
     "getex n pxat 5000",
     "getdel a",
     "decrby n -9223372036854775800",

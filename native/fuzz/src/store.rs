@@ -4,8 +4,8 @@
 //!
 //! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
 //! reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
-//! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs and payload.rs. Functions:
-//! Predecessor::decode, StoredValue::decode,
+//! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs, payload.rs, page_hint.rs and
+//! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
 //! decode_lock_requests, TxnItem::decode and TxnPayload::decode.
 
@@ -18,8 +18,8 @@ use eraft_core::generated::command::eraft::command as fbs;
 use eraft_core::record::{KIND_COMMANDS, records_without_checksum_check};
 use eraft_core::store::internals::{
     CHANGE_LOG_FAMILY, ChangeLogHead, FORMAT_VERSION, GroupState, KEYSPACE_ID_BYTES, StoredValue,
-    Tombstone, decode_identity_row, decode_stored_results, parse_log_base_key, parse_page,
-    parse_state_key, parse_tombstone_key,
+    Tombstone, decode_identity_row, decode_stored_results, decode_walks, parse_log_base_key,
+    parse_page, parse_state_key, parse_tombstone_key,
 };
 use eraft_core::store::{
     AppliedPosition, ApplyMode, IncrementReader, KIND_INCREMENT, LogBase, MemoryDisk, Predecessor,
@@ -35,6 +35,17 @@ use crate::decoder::{Decoder, Samples, Target};
 /// checks one input.
 pub(crate) const ROWS: Target = &[
     Decoder::new("row", sample_rows, fuzz_row),
+    Decoder::new(
+        "page-hint",
+        || vec![vec![1; 32]],
+        |bytes| {
+            decode_walks(bytes)
+                .zip(bytes.chunks(16))
+                .inspect(|(walk, bytes)| assert_eq!(walk.encode()[..13], bytes[..13]))
+                .count()
+                > 0
+        },
+    ),
     Decoder::new("increment", sample_increments, fuzz_increment),
     Decoder::new(
         "state",

@@ -45,6 +45,7 @@ import {
   decodeBatchKeys,
   decodeBatchRanges,
   decodeLockRequests,
+  decodePageHints,
   decodeTxnPayloadHeader,
   emptyWriteSet,
   encodeLockRequests,
@@ -115,7 +116,12 @@ export const CLIENT_FRAMES: Target = {
   }),
   'batch-keys': {
     samples: WRITES.map(frameBody),
-    decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)], decodeBatchRanges(body)],
+    decode: (body) => [
+      decodeBatchKind(body),
+      [...decodeBatchKeys(body)],
+      decodeBatchRanges(body),
+      [...decodePageHints([body])],
+    ],
   },
   'lock-requests': { samples: [encodeLockRequests(['a', 'key'], () => WANTS.value)], decode: decodeLockRequests },
   'txn-payload-header': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },

@@ -1,10 +1,12 @@
 // Fuzz targets for the Redis protocol (RESP). The fuzzer mutates each decoder's `samples`. `decode` rejects an input by
 // returning undefined or by throwing an expected error. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
+import { decodeReply } from '../../../ts/client/redis/commands.js';
+import { parseDatabase } from '../../../ts/server/redis/databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from '../../../ts/server/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/server/redis/replies.js';
 import { RequestReader } from '../../../ts/server/redis/request-reader.js';
-import { decoder, streamDecoder, type Target } from '../decoder.js';
+import { decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './helpers.js';
 
 /**
@@ -47,6 +49,12 @@ export const RESP: Target = {
     isExpectedError,
   }),
   'resp-integer': { samples: ['0', '-42'], decode: parseInteger, isExpectedError, allowsUnsafeNumbers: true },
+  'resp-database': { samples: ['0', '15'], decode: parseDatabase, isExpectedError },
+  'resp-reply': {
+    samples: [array([bulk('a'), ':-12\r\n', '+OK\r\n', '$-1\r\n'])],
+    decode: (input) => String(decodeReply(input, /* asBytes */ false)),
+    isExpectedError: hasErrorCode('ERAFT_OUTCOME_UNKNOWN'),
+  },
   'resp-glob': decoder({
     samples: ['user:*:[a-c]? user:12:bx', '\\*[^x\\]]* *ab'],
     decode(input) {

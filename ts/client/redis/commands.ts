@@ -135,19 +135,24 @@ export function decodeReply(reply: Buffer, asBytes: boolean): RedisReply {
   let offset = 0;
   const next = (): RedisReply => {
     const lineEnd = reply.indexOf('\r', offset);
-    if (lineEnd < 0)
-      throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the command was executed, but its reply is malformed');
+    if (lineEnd < 0) throw malformedReply();
     const [type, line] = [String.fromCharCode(reply[offset] ?? 0), reply.toString('utf8', offset + 1, lineEnd)];
     offset = lineEnd + 2;
     if (type === '+') return line;
     if (type === '-') return new Error(line);
+    if (!/^-?\d{1,19}$/.test(line)) throw malformedReply();
     const number = Number(line);
     if (type === ':') return Number.isSafeInteger(number) ? number : BigInt(line);
     if (number < 0) return null;
+    if (number > reply.length - offset) throw malformedReply();
     if (type === '*') return Array.from({ length: number }, next);
     const bytes = reply.subarray(offset, offset + number);
     offset += number + 2;
     return asBytes ? copyBytes(bytes) : bytes.toString();
   };
   return next();
+}
+
+function malformedReply(): EraftError {
+  return new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the command was executed, but its reply is malformed');
 }

@@ -81,5 +81,6 @@ pub mod internals {
     };
     pub use super::db::value::StoredValue;
     pub use super::shard::group_state::{GroupState, Tombstone};
+    pub use super::txn::page_hint::decode_walks;
     pub use super::watch::change_log::{ChangeLogHead, parse_page};
 }

@@ -38,7 +38,7 @@ pub(super) mod cross_shard;
 pub(super) mod discovery;
 pub(super) mod imported_pages;
 pub(super) mod lock_table;
-mod page_hint;
+pub(super) mod page_hint;
 mod page_reader;
 pub(super) mod participant;
 pub(super) mod payload;

@@ -28,7 +28,7 @@ pub(super) mod walk {
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Walk {
+pub struct Walk {
     pub kind: u8,
     pub page: u64,
     pub leaf_bytes: usize,
@@ -49,7 +49,7 @@ impl Walk {
     }
 }
 
-pub(super) fn decode_walks(hint: &[u8]) -> impl Iterator<Item = Walk> {
+pub fn decode_walks(hint: &[u8]) -> impl Iterator<Item = Walk> {
     hint.chunks_exact(PAGE_WALK_BYTES).map(|bytes| {
         let bits = u128::from_le_bytes(bytes.try_into().expect("the chunks are exact"));
         Walk::new(
