@@ -131,3 +131,24 @@ authNodeTest('the postponed requests of a restricted user keep their order in th
     times(600, (i) => i + 1),
   );
 });
+
+authNodeTest('a restricted user can make a request depend on its own keys only', async (node) => {
+  const client = await node.client(await createUserWithToken(node.store, 'ada', { write: ['my/'] }));
+  const aclScope = aclScopeOf({ read: [], write: ['my/'] });
+  const request = { commands: [words('incr', 'my/n')], keys: words('my/n'), resp3: false, ifUnchanged: true, aclScope };
+  const watch = (key: string) =>
+    KeyValueClient.extensionOf(client).redis.run({ ...request, watched: [[key, 'x'.repeat(16)]] }, /* timeMs */ 0);
+  assert.equal((await watch('my/n')).hasWatchedKeyChanged, true);
+  await assert.rejects(watch('a'), FORBIDDEN);
+});
+
+authNodeTest('a restricted user pops nothing if its rights are revoked while it is blocked', async (node) => {
+  const ada = node.redis(await createUserWithToken(node.store, 'ada', { write: ['my/'] }));
+  const admin = node.redis(await createUserWithToken(node.store, 'bob', { admin: true }));
+  const rejected = assert.rejects(ada.blpop('my/list', 0), /NOPERM|Connection is closed/);
+  while (!(await admin.info('clients')).includes('blocked_clients:1'));
+  await node.store.users.update('ada', { write: ['ours/'] });
+  await admin.rpush('my/list', 'x');
+  await rejected;
+  assert.equal(await admin.llen('my/list'), 1);
+});

@@ -29,10 +29,10 @@ const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number>
  */
 const KEYLESS_COMMANDS = commandKindSet('register', 'transact');
 /**
- * The conditions of transactions, the declared keys of Redis requests, and `retainChanges`, which makes a shard record
- * its changes for a watch. All of them need read access to their key.
+ * The conditions of transactions, the declared and watched keys of Redis requests, and `retainChanges`, which makes a
+ * shard record its changes for a watch. All of them need read access to their key.
  */
-const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'uses', 'retainChanges');
+const READ_COMMANDS = commandKindSet('revisionIs', 'valueIs', 'exists', 'absent', 'uses', 'unchanged', 'retainChanges');
 const WRITE_COMMANDS = commandKindSet('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * A bit mask of the change kinds that concern stored keys (`touch` changes a key's expiry). A watch for only these
