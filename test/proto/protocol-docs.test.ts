@@ -59,7 +59,7 @@ test('the limits in docs/internals/protocol.md equal the limits in the code', ()
     'pending batches of a session': formatCount(LIMITS.sessionWindow),
     'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
     'queued calls of the HTTP or Redis listener': `${formatCount(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
-    'stored results of one batch, without those of operations in transactions': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
+    'stored results of one batch, without those of operations in transactions': `${LIMITS.sessionResultBytesMax / KiB} KiB, or 1.25 MiB after a Redis write`,
   };
   for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);
   // The limit on client sessions is stated in prose, outside that table.

@@ -16,6 +16,11 @@ import { type OnDiscovery, Submission, type WritePath } from './submission.js';
 /** A request whose keys are stable rarely needs more executions than this. */
 const CONCURRENT_EXECUTIONS_MAX = 6;
 
+function scriptIdOf({ commands }: RedisRequest): string {
+  const source = commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
+  return createHash('sha1').update(source).digest('hex');
+}
+
 export class RedisRequests {
   /** True once a script has been retried because it used an undeclared key. */
   hasSeenUndeclaredKeys = false;
@@ -67,7 +72,10 @@ export class RedisRequests {
   readonly #onDiscovery: OnDiscovery = (submission, discovery) => {
     if (discovery.executions === 1) this.#validateKeyCount(submission.request);
     this.hasSeenUndeclaredKeys = true;
-    return discovery.executions < CONCURRENT_EXECUTIONS_MAX ? undefined : this.#retryAlone(submission, discovery);
+    const hasQueue = this.#retriesByScript.size > 0 && this.#retriesByScript.has(scriptIdOf(submission.request));
+    return hasQueue || discovery.executions >= CONCURRENT_EXECUTIONS_MAX
+      ? this.#retryAlone(submission, discovery)
+      : undefined;
   };
 
   /**
@@ -82,11 +90,10 @@ export class RedisRequests {
           throwRedisError(
             'TRYAGAIN timed out discovering the keys that the script uses in other shards; nothing was changed. Pass all keys in KEYS',
           );
-        const sequence = this.createSequence();
+        const sequence = request.sequence?.createChild() ?? this.createSequence();
         sequence.add(new Submission(this.#path, sequence, request, discovery, timeMs, resolve, reject));
       });
-    const source = request.commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
-    const script = createHash('sha1').update(source).digest('hex');
+    const script = scriptIdOf(request);
     const retry = Promise.resolve(this.#retriesByScript.get(script)).then(run, run);
     this.#retriesByScript.set(script, retry);
     return await retry.finally(

@@ -13,7 +13,10 @@ const STORED_BYTES_MIN = 512;
 export const DIGEST_BYTES = 32;
 
 /** The command names by which a request runs a script. They are recognized by identity. */
-export const EVAL = { eval: fromLatin1('eval'), eval_ro: fromLatin1('eval_ro') } as const;
+export const EVAL: Readonly<Record<'eval' | 'eval_ro', Buffer>> = {
+  eval: fromLatin1('eval'),
+  eval_ro: fromLatin1('eval_ro'),
+};
 const EVALSHA = fromLatin1('evalsha');
 const EVALSHA_RO = fromLatin1('evalsha_ro');
 

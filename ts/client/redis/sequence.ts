@@ -60,7 +60,8 @@ export class RequestSequence {
   #isStartScheduled = false;
   /** The request that has started, but still waits for its scheduler. No other may start meanwhile. */
   #delayed: SequencedRequest | undefined;
-  #isClosed = false;
+  /** Shared with the sequence's children. */
+  #lifetime = { isClosed: false };
 
   constructor(options: RequestSequenceOptions) {
     this.#options = options;
@@ -77,6 +78,14 @@ export class RequestSequence {
 
   get #canStart(): boolean {
     return this.#inFlight < this.#window && this.#run?.isHalted !== true && this.#delayed === undefined;
+  }
+
+  /** Returns an independent sequence that closes with this one. @throws EraftError if this one is closed. */
+  createChild(): RequestSequence {
+    if (this.#lifetime.isClosed) throw notExecutedError();
+    const child = new RequestSequence(this.#options);
+    child.#lifetime = this.#lifetime;
+    return child;
   }
 
   add(request: SequencedRequest): void {
@@ -112,7 +121,7 @@ export class RequestSequence {
 
   /** Makes waiting requests fail instead of starting, because their replies would be lost. */
   close(): void {
-    this.#isClosed = true;
+    this.#lifetime.isClosed = true;
   }
 
   #start(request: SequencedRequest, hasWaited: boolean): void {
@@ -131,7 +140,7 @@ export class RequestSequence {
     const now = this.#options.now();
     const isStalled = now > this.#progressedAt + this.#options.timeoutMs;
     for (let request = this.#takeNext(); request !== undefined; request = this.#takeNext()) {
-      if (this.#isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
+      if (this.#lifetime.isClosed || (isStalled && now > request.deadline)) request.reject(notExecutedError());
       else this.#start(request, /* hasWaited */ true);
     }
     this.#isStartScheduled = false;

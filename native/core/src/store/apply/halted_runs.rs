@@ -10,7 +10,8 @@
 //!
 //! SAFETY: a halted run is remembered while its requests are in flight.
 //! Assumes: meanwhile, fewer than `ROW_RUNS_MAX` other runs with the same first byte halt. That
-//!          takes about 16,000 halts, because ids are random and secret.
+//!          takes about 16,000 halts, because ids are random and secret. A hostile native client can
+//!          cause that many (docs/explanation/limitations.md).
 //! Tested:  test/redis/requests.test.ts
 
 use super::overlay::Overlay;
