@@ -125,7 +125,9 @@ export function encodeRequest(
  * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
  */
 function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
-  if (keys.length === 1 && keys.every(isValidKey)) return keys;
+  const first = keys[0];
+  if (first !== undefined && isValidKey(first) && keys.every((key) => key === first || compareKeys(key, first) === 0))
+    return [first];
   const unique = distinctKeysDescending(keys);
   const bytes = unique.reduce((sum, key) => sum + COMMAND_HEADER_BYTES + key.length, valueBytes);
   // The 64 KiB are a margin for the rest of the batch.

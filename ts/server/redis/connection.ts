@@ -16,10 +16,11 @@ import { authenticatedClientName } from '../../tls/identity.js';
 import type { OrderingClass } from './command.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
-import { estimateMemoryBytes, RequestReader } from './request-reader.js';
+import { RequestReader } from './request-reader.js';
 import type { Session, SessionConnection } from './session.js';
 import type { RedisStats } from './stats.js';
 import { fairShareThrottle, type TimeSlicer } from './time-slicer.js';
+import type { CombinedWrites } from './write-combiner.js';
 
 /** The limit on queued commands, and separately on unsent replies. */
 const PIPELINE_COMMANDS_MAX = 1_024;
@@ -53,6 +54,15 @@ interface RedisConnectionDeps {
   readonly onMemoryGrowth: () => void;
 }
 
+interface ReplySlot {
+  reply: Reply | undefined;
+}
+
+interface RunningCommand extends ReplySlot {
+  readonly ordering: OrderingClass | undefined;
+  readonly memoryBytes: number;
+}
+
 export class RedisConnection implements SessionConnection {
   readonly session: Session;
   readonly address: string;
@@ -70,10 +80,12 @@ export class RedisConnection implements SessionConnection {
   readonly #reader = new RequestReader();
   readonly #queued: ParsedCommand[] = [];
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
-  readonly #replySlots: { reply: Reply | undefined }[] = [];
+  readonly #replySlots: ReplySlot[] = [];
   /** The ordering class of the commands in flight, or undefined if there are none. */
   #activeOrdering: OrderingClass | undefined;
   #inFlightCount = 0;
+  /** The commands of the latest combined writes. */
+  #combined: RunningCommand[] = [];
   #queuedWriteCount = 0;
   /** The memory of the queued and running commands. */
   #requestBytes = 0;
@@ -247,7 +259,7 @@ export class RedisConnection implements SessionConnection {
         const parsed = this.#dispatcher.lookUp(args);
         this.#queued.push(parsed);
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
-        this.#trackRequestBytes(estimateMemoryBytes(args));
+        this.#trackRequestBytes(parsed.memoryBytes);
       }
       if (this.#socket.readableEnded && this.#state === 'open') this.#state = 'draining';
     } catch (error) {
@@ -287,7 +299,8 @@ export class RedisConnection implements SessionConnection {
       if (parsed.command?.ordering === 'write') this.#queuedWriteCount--;
       this.#run(parsed, ordering);
       startedCount++;
-      if (this.#timeSlicer.isExhausted) break;
+      // A combinable write is cheap to start, so the clock is read only now and then.
+      if ((!parsed.command?.isCombinable || startedCount % 16 === 0) && this.#timeSlicer.isExhausted) break;
     }
     this.#queued.splice(0, startedCount);
     this.session.combiner.flush();
@@ -306,39 +319,66 @@ export class RedisConnection implements SessionConnection {
   }
 
   #run(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
-    const fillSlot = this.#reserveReplySlot();
-    const complete = (reply: Reply): void => {
-      if (ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
-      if (reply.startsWith('-')) this.#stats.errors++;
-      this.#trackRequestBytes(-estimateMemoryBytes(parsed.args));
-      fillSlot(reply);
-    };
+    const running: RunningCommand = { reply: undefined, ordering, memoryBytes: parsed.memoryBytes };
+    this.#replySlots.push(running);
     this.#stats.commands++;
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
       this.#inFlightCount++;
     }
     try {
-      const reply = dispatch(this.session, parsed, ordering);
-      if (typeof reply === 'string') complete(reply);
-      else reply.then(complete, (error) => complete(this.#errorToReply(error)));
+      const result = dispatch(this.session, parsed, ordering);
+      if (typeof result === 'string') this.#complete(running, result);
+      else if ('replies' in result) this.#awaitCombined(running, result);
+      else this.#await(running, result);
     } catch (error) {
-      complete(this.#errorToReply(error));
+      this.#complete(running, this.#errorToReply(error));
     }
+  }
+
+  #await(running: RunningCommand, result: Promise<Reply>): void {
+    result.then(
+      (reply) => this.#complete(running, reply),
+      (error) => this.#complete(running, this.#errorToReply(error)),
+    );
+  }
+
+  /** The first of the combined writes waits for the replies of all. */
+  #awaitCombined(running: RunningCommand, { keys, replies }: CombinedWrites): void {
+    if (keys.length > 1) {
+      this.#combined.push(running);
+      return;
+    }
+    const all = [running];
+    this.#combined = all;
+    void replies
+      .catch((error) => all.map(() => this.#errorToReply(error)))
+      .then((texts) => {
+        for (const [i, each] of all.entries()) this.#complete(each, texts[i] ?? '');
+      });
+  }
+
+  #complete(running: RunningCommand, reply: Reply): void {
+    if (running.ordering !== undefined && --this.#inFlightCount === 0) this.#activeOrdering = undefined;
+    if (reply[0] === '-') this.#stats.errors++;
+    this.#trackRequestBytes(-running.memoryBytes);
+    this.#fillSlot(running, reply);
   }
 
   /** Reserves the next position in the reply order, and returns a function that fills it. */
   #reserveReplySlot(isBeforeLast = false): (reply: Reply) => void {
-    const slot: { reply: Reply | undefined } = { reply: undefined };
+    const slot: ReplySlot = { reply: undefined };
     if (isBeforeLast) this.#replySlots.splice(-1, 0, slot);
     else this.#replySlots.push(slot);
-    return (reply) => {
-      slot.reply = reply;
-      this.session.caller?.recordBytesSent(reply.length);
-      this.#unflushedBytes += reply.length;
-      this.trackMemory(reply.length);
-      this.#schedulePump();
-    };
+    return (reply) => this.#fillSlot(slot, reply);
+  }
+
+  #fillSlot(slot: ReplySlot, reply: Reply): void {
+    slot.reply = reply;
+    this.session.caller?.recordBytesSent(reply.length);
+    this.#unflushedBytes += reply.length;
+    this.trackMemory(reply.length);
+    this.#schedulePump();
   }
 
   #sendReadyReplies(): void {

@@ -13,9 +13,10 @@ import {
   throwWrongArity,
   toByteString,
 } from './replies.js';
-import { type Args, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
+import { type Args, estimateMemoryBytes, REQUEST_ARGS_MAX, REQUEST_BYTES_MAX } from './request-reader.js';
 import type { Session } from './session.js';
 import { isValidKey, type RedisStore } from './store.js';
+import type { CombinedWrites } from './write-combiner.js';
 
 const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /**
@@ -38,6 +39,17 @@ export interface ParsedCommand {
   /** Undefined if the command is unknown. */
   readonly command: Command | undefined;
   readonly args: Args;
+  readonly memoryBytes: number;
+}
+
+/** Compares an argument with a lower-case name, ignoring the case of ASCII letters. */
+function isNamed(arg: Buffer | undefined, name: string): boolean {
+  if (arg?.length !== name.length) return false;
+  for (let i = 0; i < name.length; i++) {
+    const byte = arg[i] ?? 0;
+    if ((byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte) !== name.charCodeAt(i)) return false;
+  }
+  return true;
 }
 
 export class Dispatcher {
@@ -46,6 +58,9 @@ export class Dispatcher {
   readonly #withSubcommands: ReadonlySet<string>;
   readonly #store: RedisStore;
   readonly #shardCount: () => number;
+  /** The last lookup. A pipeline often repeats one command, whose name then need not be decoded again. */
+  #lastName = '';
+  #lastCommand: Command | undefined;
 
   constructor(commands: Commands, store: RedisStore, shardCount: () => number) {
     this.#commands = new Map(Object.entries(commands));
@@ -56,9 +71,15 @@ export class Dispatcher {
 
   /** Finds the command that `args` names. A client may not send a table name such as `client|id` directly. */
   lookUp(args: Args): ParsedCommand {
-    const first = lowerCaseArg(args[0]);
-    const name = this.#withSubcommands.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
-    return { name, command: first.includes('|') ? undefined : this.#commands.get(name), args };
+    if (!isNamed(args[0], this.#lastName)) {
+      const first = lowerCaseArg(args[0]);
+      const name = this.#withSubcommands.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
+      const command = first.includes('|') ? undefined : this.#commands.get(name);
+      if (name !== first) return { name, command, args, memoryBytes: estimateMemoryBytes(args) };
+      this.#lastName = name;
+      this.#lastCommand = command;
+    }
+    return { name: this.#lastName, command: this.#lastCommand, args, memoryBytes: estimateMemoryBytes(args) };
   }
 
   /**
@@ -101,11 +122,15 @@ export class Dispatcher {
 
 /**
  * Validates and executes a command, and audits it if required. The audited outcome is the reply's error code, `QUEUED`
- * or `ok`.
+ * or `ok`. A write that was combined with others returns their shared request.
  *
  * @throws RedisError, EraftError
  */
-export function dispatch(session: Session, parsed: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
+export function dispatch(
+  session: Session,
+  parsed: ParsedCommand,
+  ordering: OrderingClass | undefined,
+): ReplyOrPromise | CombinedWrites {
   const { transaction } = session;
   const { name, args } = parsed;
   let command: Command;
@@ -119,6 +144,9 @@ export function dispatch(session: Session, parsed: ParsedCommand, ordering: Orde
     if (name === 'select' && lowerCaseArg(args[1]) !== String(session.database)) session.hasFailedSelect = true;
     throw error;
   }
+  const isCombinable = command.isCombinable === true && ordering === 'write';
+  const combined = isCombinable ? session.combiner.add(args, session.database) : undefined;
+  if (combined !== undefined) return combined;
   if (command.isAudited !== true) return execute(session, command, args, ordering);
   const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
   return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
@@ -137,8 +165,6 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
   const { run, replicated } = command;
   if (replicated !== undefined && (run === undefined || (transaction.isWatching && !command.mayBlock))) {
     const request = replicated(session, args, session.database);
-    const combined = command.isCombinable && ordering === 'write' ? session.combiner.add(request) : undefined;
-    if (combined !== undefined) return combined;
     if (run === undefined || transaction.watchedStampsFor(request.keys)?.length) return session.runReplicated(request);
   }
   return run?.(session, args) ?? OK;

@@ -25,6 +25,9 @@ const LINE_BYTES_MAX = 64 * KiB;
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
 const EMPTY = Buffer.alloc(0);
+/** The constructor that `Buffer.subarray` uses. */
+const BufferView: new (memory: ArrayBufferLike, offset: number, length: number) => Buffer =
+  Reflect.get(Buffer, Symbol.species) ?? Buffer;
 
 export class RequestReader {
   /**
@@ -33,6 +36,8 @@ export class RequestReader {
    */
   #buffer: Buffer = EMPTY;
   #spareCapacity = 0;
+  /** `#buffer.buffer`. Looking it up costs more than creating a view of it, and `subarray` does so each time. */
+  #memory: ArrayBufferLike = EMPTY.buffer;
   /** The offset in `#buffer` at which the current request starts. */
   #requestStart = 0;
   /**
@@ -64,6 +69,7 @@ export class RequestReader {
       this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
       this.#spareCapacity = keptBytes;
     }
+    this.#memory = this.#buffer.buffer;
     this.#requestStart -= keepFrom;
     this.#validatedEnd -= keepFrom;
   }
@@ -110,7 +116,7 @@ export class RequestReader {
 
   /** Consumes the current request and returns its arguments. They are empty for a request that is too large. */
   #decode(): Args {
-    const args = this.#isTooLarge ? [] : sliceArgs(this.#buffer, this.#requestStart, this.#validatedEnd);
+    const args = this.#isTooLarge ? [] : sliceArgs(this.#buffer, this.#memory, this.#requestStart, this.#validatedEnd);
     this.#requestStart = this.#validatedEnd;
     this.#argsRemaining = undefined;
     this.#isTooLarge = false;
@@ -151,7 +157,7 @@ export class RequestReader {
 }
 
 /** Returns views of the arguments of the complete, validated request between `start` and `end`. */
-function sliceArgs(bytes: Buffer, start: number, end: number): Args {
+function sliceArgs(bytes: Buffer, memory: ArrayBufferLike, start: number, end: number): Args {
   const args: Buffer[] = [];
   let offset = start;
   while (bytes[offset] !== DOLLAR) offset++; // Skip the argument count.
@@ -159,7 +165,7 @@ function sliceArgs(bytes: Buffer, start: number, end: number): Args {
     let length = 0;
     while (bytes[++offset] !== CR) length = 10 * length + (bytes[offset] ?? 0) - ZERO;
     offset += 2;
-    args.push(bytes.subarray(offset, offset + length));
+    args.push(new BufferView(memory, bytes.byteOffset + offset, length));
     offset += length + 2;
   }
   return args;

@@ -3,8 +3,7 @@
 //
 // Each write keeps its own reply and its own errors, as in MULTI. Only a limit of the whole request would fail them
 // together, so only commands with little work and a short reply are combined.
-import { selectCommand } from './databases.js';
-import type { ReplicatedCommand } from './replicated-command.js';
+import { selectCommand, storedKey } from './databases.js';
 import type { Reply } from './replies.js';
 import type { Args } from './request-reader.js';
 import { isValidKey } from './store.js';
@@ -18,11 +17,12 @@ const ARG_BYTES_MAX = 1_024;
 
 const isShort = (arg: Buffer): boolean => arg.length <= ARG_BYTES_MAX;
 
-interface CombinedWrites {
+export interface CombinedWrites {
   /** The Raft group that has all keys. */
   readonly group: number;
   readonly commands: Args[];
   readonly keys: Buffer[];
+  /** One for each write, in order. */
   readonly replies: Promise<Reply[]>;
   readonly submit: () => void;
 }
@@ -38,8 +38,8 @@ export class WriteCombiner {
   }
 
   /** Takes one of `COMBINABLE_COMMANDS`. If it is too large, submits the earlier writes and returns undefined. */
-  add({ args, keys, database = 0 }: ReplicatedCommand): Promise<Reply> | undefined {
-    const key = keys[0];
+  add(args: Args, database: number): CombinedWrites | undefined {
+    const key = args[1] && storedKey(database, args[1]);
     if (key === undefined || !isValidKey(key) || args.length > ARGS_MAX || !args.every(isShort)) {
       this.flush();
       return undefined;
@@ -49,8 +49,8 @@ export class WriteCombiner {
     // SELECT, HELLO and AUTH flush first, so all these writes share a database, a protocol and a user.
     this.#open ??= this.#begin(group, database);
     this.#open.keys.push(key);
-    const index = this.#open.commands.push(args) - 1;
-    return this.#open.replies.then((replies) => replies[index] ?? '');
+    this.#open.commands.push(args);
+    return this.#open;
   }
 
   /** Submits the writes. The connection must call this before it starts any other command, and before it waits. */
@@ -65,7 +65,7 @@ export class WriteCombiner {
     const keys: Buffer[] = [];
     let submit = (): void => undefined;
     const replies = new Promise<Reply[]>((resolve) => {
-      submit = () => resolve(this.#run(commands, keys));
+      submit = () => resolve(this.#run(commands, keys).then((all) => all.slice(-keys.length)));
     });
     return { group, commands, keys, replies, submit };
   }
