@@ -263,7 +263,9 @@ test('while a node is down, backup succeeds through a single follower, and snaps
     assert.equal(result.code, EXIT.ok, result.stderr);
     assertMentions(result.stdout, 501);
     const overHttp = await fetch(`http://${singleEndpoint[1]}/v1/snapshot`);
-    assert.deepEqual([overHttp.status, (await overHttp.arrayBuffer()).byteLength], [200, statSync(path).size]);
+    assert.equal(overHttp.status, 200);
+    writeFileSync(path, Buffer.from(await overHttp.arrayBuffer()));
+    assert.equal((await inspect(path)).keys, 501);
     rmSync(path);
     const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
     assert.equal(snapshotResult.code, EXIT.failure, snapshotResult.stderr);
