@@ -287,7 +287,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
     await machine.start('redis-server', /Ready to accept/);
     await machine.run('redis-cli set a b');
     await machine.run(takeSnippet('import redis'), /imported 1 key/);
-    await machine.run('redis-cli sadd set member');
+    await machine.run('redis-cli setrange oversized 2000000 x');
     await machine.run(takeSnippet('--skip-unsupported'), /skipped 1 key/);
     await machine.start('etcd', /ready to serve/);
     await machine.retryUntil(`curl -d '{"key":"${btoa('/config/a')}"}' 127.0.0.1:2379/v3/kv/put`, /revision/);
