@@ -2,8 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
-import { storedKeys } from './databases.js';
-import { DATABASE_COUNT, parseDatabase } from './databases.js';
+import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import {
   catchToReply,
   lowerCaseArg,
