@@ -230,8 +230,8 @@ impl PageBuffer {
     /// Ends the apply batch, and adds its edited pages to `batch`.
     pub fn close(&mut self, keyspace: u32, batch: &mut WriteBatchBuilder) {
         let mut slots = std::mem::take(&mut self.edited_slots);
-        // RocksDB inserts sorted rows faster.
-        slots.sort_by_cached_key(|slot| self.pages[slot.0].id);
+        // RocksDB inserts sorted rows faster. Sorting by `id` would not be deterministic.
+        slots.sort_unstable_by_key(|slot| &self.pages[slot.0].row_key);
         for slot in &slots {
             let page = &mut self.pages[slot.0];
             if std::mem::take(&mut page.edit_count) > 0 {
