@@ -76,7 +76,7 @@ export async function* readAll(source: CollectionSource): AsyncGenerator<readonl
   if (source.collection === 'stream') yield* readStreamState(source);
 }
 
-/** A push or pop in a running Redis shifts the ranks, which would repeat or omit elements that nobody has changed. */
+/** A push or pop in a running Redis shifts the ranks, which would repeat or omit unchanged elements. */
 function assertStartsWith({ key, collection }: CollectionSource, page: ElementPage, item: Bytes): void {
   const first = page.elements[0]?.[0];
   if (first !== undefined && equalBytes(Buffer.from(first), Buffer.from(item))) return;

@@ -430,7 +430,7 @@ impl<'k> Collection<'k> {
         Ok(())
     }
 
-    // Removing most of a large collection, by writing the rest anew. The cost then depends only on
+    // Removing most of a large collection, by rewriting the rest. The cost then depends only on
     // what remains, so a collection of any size can be trimmed to a small one.
 
     /// Removes the items of the primary tree that are outside `ranks`.
