@@ -24,10 +24,9 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: "20"
-      - uses: actions/setup-go@v5 # builds actionlint
+      - uses: mamba-org/setup-micromamba@v2 # for the test tools that Debian lacks
         with:
-          go-version: stable
-          cache: false
+          init-shell: none
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: scripts/install-test-tools.sh

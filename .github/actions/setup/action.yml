@@ -31,6 +31,10 @@ runs:
           target/release
         key: native-${{ runner.os }}-${{ runner.arch }}-${{ github.job }}-${{ inputs.cache-name }}-${{ hashFiles('Cargo.*', 'scripts/lib/rocksdb.mjs', '.github/actions/setup/action.yml') }}
         restore-keys: native-${{ runner.os }}-${{ runner.arch }}-
+    - if: inputs.test-tools == 'true'
+      uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
     # Ubuntu restricts the user namespaces in which the documentation's commands run, and has Chromium only as a snap.
     - if: inputs.test-tools == 'true'
       run: |
