@@ -15,6 +15,7 @@ const SWEEP_DELAY_MS = 2_000;
 const PRODUCTIVE_BYTES_MIN = 64 * KiB;
 const PAUSE_FACTOR = 50;
 const PAUSE_MS_MAX = 2_000;
+/** A search's response starts with two u32: the bytes that it has found, and the length of the next cursor. */
 const RESPONSE_HEADER_BYTES = 8;
 
 /** One pass over the pages of a shard. */

@@ -18,6 +18,7 @@ export interface CollectionSource {
   nowMs(): number;
 }
 
+/** The result of one read. It is unrelated to the pages in which a shard stores a collection. */
 export interface ElementPage {
   readonly elements: readonly Element[];
   /** Undefined after the last page. */
@@ -27,7 +28,8 @@ export interface ElementPage {
 }
 
 const LENGTH_COMMANDS = { hash: 'hlen', list: 'llen', set: 'scard', zset: 'zcard', stream: 'xlen' };
-const COUNT = { first: 32, max: 2_000 };
+/** How many elements `readAll` requests at first, and at most. It adapts the number to `PAGE_BYTES_TARGET`. */
+const PAGE_ELEMENTS = { first: 32, max: 2_000 };
 const PAGE_BYTES_TARGET = 1 * MiB;
 /** Nothing follows this stream ID, and Redis refuses it as an exclusive start. */
 const STREAM_ID_MAX = '18446744073709551615-18446744073709551615';
@@ -64,19 +66,22 @@ export async function readPage(
 export async function* readAll(source: CollectionSource): AsyncGenerator<readonly Element[]> {
   let cursor: string | undefined;
   let nextItem: Bytes | undefined;
-  let count = COUNT.first;
+  let count = PAGE_ELEMENTS.first;
   do {
     const page: ElementPage = await readPage(source, cursor, count);
     if (nextItem !== undefined) assertStartsWith(source, page, nextItem);
     yield page.elements;
     const bytes = page.elements.reduce((sum, element) => sum + elementBytes(element), 1);
-    count = Math.min(COUNT.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
+    count = Math.min(PAGE_ELEMENTS.max, Math.ceil((PAGE_BYTES_TARGET * page.elements.length) / bytes) || count);
     ({ cursor, nextItem } = page);
   } while (cursor !== undefined);
   if (source.collection === 'stream') yield* readStreamState(source);
 }
 
-/** A push or pop in a running Redis shifts the ranks, which would repeat or omit unchanged elements. */
+/**
+ * Checks that a page starts where the previous one ended. In a running Redis, a push or pop between two reads shifts
+ * the ranks, which would repeat or omit unchanged elements.
+ */
 function assertStartsWith({ key, collection }: CollectionSource, page: ElementPage, item: Bytes): void {
   const first = page.elements[0]?.[0];
   if (first !== undefined && equalBytes(Buffer.from(first), Buffer.from(item))) return;

@@ -8,7 +8,7 @@ import { QUERY } from '../reads/scan.js';
 import { decodeReply, encodeWord } from '../redis/commands.js';
 import type { CollectionSource } from './elements.js';
 
-/** The Unix time that every query sees. */
+/** The fixed Unix time that every query sees. It must equal `QUERY_TIME_MS` in query.rs, which explains it. */
 const QUERY_TIME_MS = 2 ** 48;
 
 interface CollectionKey {
@@ -18,14 +18,16 @@ interface CollectionKey {
   readonly revision?: number;
 }
 
-/** The source's calls reject with ERAFT_CONFLICT once the key has another type or revision. */
+/**
+ * Returns a reader of one collection. Its calls reject with ERAFT_CONFLICT once the key has another type or revision.
+ */
 export function querySource(
   store: Pick<KeyValue, 'scan'>,
   { key, collection, revision }: CollectionKey,
   options?: ReadOptions,
 ): CollectionSource {
   const call: CollectionSource['call'] = async (...words) => {
-    // Without its own length, a list of lists with one item is that item.
+    // A query is a single list of words, so drop the u32 length that `encodeLists` puts before each list.
     const query = { [QUERY]: encodeLists([words.map(encodeWord)]).subarray(4) };
     const [entry] = (await store.scan({ ...options, ...query, gte: key, lte: key }).page()).entries;
     if (entry?.collection !== collection || entry.revision !== (revision ?? entry.revision))

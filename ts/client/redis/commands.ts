@@ -47,6 +47,7 @@ export class RedisCommands {
     const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
     const [reply = ''] = (await this.#execute(request, /* mayRefreshScope */ true)).replies;
     const value = decodeReply(fromLatin1(reply), asBytes);
+    // A script that raises an error keeps its earlier writes, as in Redis. Any other failed command changes nothing.
     if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
     return value;
   }

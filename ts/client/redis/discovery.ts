@@ -1,5 +1,8 @@
 // What the rolled-back executions of one request have revealed about the keys and pages that it needs, and which shard
 // should execute it next. native/core/src/store/txn/discovery.rs writes the reports.
+//
+// A shard rolls back a request that needs an undeclared key of another shard, or a page of a collection that the other
+// shard has not sent. It then returns a *report*, which lists the keys that the request used or lacked.
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { KiB } from '../../base/limits.js';
@@ -8,7 +11,9 @@ import { type Command, createCommand } from '../options.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { RedisError, type RedisResult } from './result.js';
 
+/** A request fails once it has been rolled back this many times. */
 const EXECUTIONS_MAX = 256;
+/** The limits on the number and the encoded size of the declarations, which must fit into one write batch. */
 const KEYS_MAX = 12_000;
 const BYTES_MAX = 768 * KiB;
 const ENTRY_HEADER_BYTES = 7;
@@ -24,7 +29,7 @@ interface DiscoveredKey {
 export class Discovery {
   readonly #shardMap: ClientShardMap;
   readonly #keys = new KeyedMap<string, DiscoveredKey>();
-  /** For each shard, how many new keys and page hints the reports have had. */
+  /** The number of *findings* by group. A finding is an entry of a report whose key is new or was missing. */
   readonly #findings = new Map<number, number>();
   /** A key of the shard with the most findings. */
   #routingKey: Buffer | undefined;
@@ -41,8 +46,9 @@ export class Discovery {
   }
 
   /**
-   * Selects the executing shard, which needs no declarations for its own keys and pages. If what the request needs in
-   * one shard keeps changing, such as the next job of a queue, that shard collects findings until it is selected.
+   * A key of the shard that should execute the request next. That shard reads its own keys and pages without
+   * declarations. If the request needs different keys of one shard in each execution, such as the next job of a queue,
+   * that shard soon has the most findings. It then executes the request, and those keys no longer cause retries.
    */
   get routingKey(): Buffer | undefined {
     return this.#routingKey;

@@ -42,8 +42,8 @@ export interface RedisRequest {
   /** Called after each execution of the request, including retries, with the cost of the state machine's work. */
   readonly onWork?: (work: number) => void;
   /**
-   * Decides when each execution is submitted. Default: at once. A request without an `aclScope` is a single command and
-   * usually cheap, so it is scheduled only once its sequence has been halted.
+   * Decides when each execution is submitted. Default: at once. A request without an `aclScope` is usually cheap, so it
+   * bypasses this function unless it was postponed or has waited in its sequence.
    */
   readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
   /** Keeps the request in order with others, even if it is postponed. */
@@ -71,6 +71,7 @@ export function encodedBytes(commands: readonly Args[]): number {
   return bytes;
 }
 
+/** The commands that change no key and are not in the table of ts/proto/redis-commands.ts. */
 const OTHER_READS = /^(eval_ro|script|watch|select|xlastid|keys|scan|dbsize)$/i;
 
 export function isReadOnly({ commands }: RedisRequest): boolean {
@@ -94,7 +95,7 @@ export function encodeRequest(
   { discovery, timeMs, includesSources }: Attempt,
   digests: ScriptDigests,
   runId: Uint8Array,
-  isFollower: boolean,
+  hasPredecessor: boolean,
 ): Command[] {
   const preamble = includesSources
     ? [runId, ...new Set(commands.flatMap((args) => storedSourceOf(args) ?? []))]
@@ -111,7 +112,7 @@ export function encodeRequest(
   if (allKeys.length > 1) for (const other of allKeys.slice(1)) subcommands.push(createCommand(COMMAND.uses, other));
   const flags =
     COMMAND_FLAG.preamble |
-    (isFollower ? COMMAND_FLAG.follower : 0) |
+    (hasPredecessor ? COMMAND_FLAG.follower : 0) |
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);

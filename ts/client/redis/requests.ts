@@ -13,8 +13,8 @@ import { ScriptDigests } from './scripts.js';
 import { RequestSequence } from './sequence.js';
 import { type OnDiscovery, Submission, type WritePath } from './submission.js';
 
-/** A request whose keys are stable rarely needs more executions than this. */
-const CONCURRENT_EXECUTIONS_MAX = 6;
+/** After this many executions, `#retryAlone` takes over. A request whose keys are stable rarely needs as many. */
+const RETRY_ALONE_AFTER_EXECUTIONS = 6;
 
 function scriptIdOf({ commands }: RedisRequest): string {
   const source = commands.at(-1)?.[1] ?? ''; // the first argument of EVAL
@@ -73,7 +73,7 @@ export class RedisRequests {
     if (discovery.executions === 1) this.#validateKeyCount(submission.request);
     this.hasSeenUndeclaredKeys = true;
     const hasQueue = this.#retriesByScript.size > 0 && this.#retriesByScript.has(scriptIdOf(submission.request));
-    return hasQueue || discovery.executions >= CONCURRENT_EXECUTIONS_MAX
+    return hasQueue || discovery.executions >= RETRY_ALONE_AFTER_EXECUTIONS
       ? this.#retryAlone(submission, discovery)
       : undefined;
   };

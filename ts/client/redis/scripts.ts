@@ -12,7 +12,7 @@ export const SCRIPT_BYTES_MAX = 512 * KiB;
 const STORED_BYTES_MIN = 512;
 export const DIGEST_BYTES = 32;
 
-/** The command names by which a request runs a script. They are recognized by identity. */
+/** The names of the commands that run a script. Use these very buffers: `storedSourceOf` compares them with `===`. */
 export const EVAL: Readonly<Record<'eval' | 'eval_ro', Buffer>> = {
   eval: fromLatin1('eval'),
   eval_ro: fromLatin1('eval_ro'),

@@ -31,10 +31,10 @@ export interface SequencedRequest {
   /**
    * Submits the request, which must then lead to one call of `onFinished` or `onPostponed`.
    *
-   * @param isFollower - True if earlier requests of the run are still in flight.
+   * @param hasPredecessor - True if earlier requests of the run are still in flight.
    * @param hasWaited - True if the request was postponed, or has waited behind others.
    */
-  start(run: Run, isFollower: boolean, hasWaited: boolean): void;
+  start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void;
   reject(error: unknown): void;
 }
 
@@ -48,17 +48,19 @@ interface RequestSequenceOptions {
 export class RequestSequence {
   readonly #options: RequestSequenceOptions;
   #run: Run | undefined;
-  /** The next requests to start, last first. All of them precede those in `#arrived`. */
-  #next: SequencedRequest[] = [];
+  /** A stack whose last element starts next. All of its requests precede those in `#arrived`. */
+  #nextToStart: SequencedRequest[] = [];
+  /** The new requests that could not start at once, in order of arrival. */
   #arrived: SequencedRequest[] = [];
   #postponed: SequencedRequest[] = [];
   #inFlight = 0;
   /** The limit on `#inFlight`. It restarts at 1 after a halt, so that the same requests are not logged many times. */
   #window = WINDOW_MAX;
   #lastOrder = 0;
+  /** The last time at which a request was executed while others were waiting. */
   #progressedAt = Number.NEGATIVE_INFINITY;
   #isStartScheduled = false;
-  /** The request that has started, but still waits for its scheduler. No other may start meanwhile. */
+  /** The request that has started, but still waits in `RedisRequest.schedule`. No other may start meanwhile. */
   #delayed: SequencedRequest | undefined;
   /** Shared with the sequence's children. */
   #lifetime = { isClosed: false };
@@ -73,7 +75,7 @@ export class RequestSequence {
   }
 
   get #hasWaiting(): boolean {
-    return this.#next.length + this.#arrived.length + this.#postponed.length > 0;
+    return this.#nextToStart.length + this.#arrived.length + this.#postponed.length > 0;
   }
 
   get #canStart(): boolean {
@@ -94,6 +96,7 @@ export class RequestSequence {
     else this.#arrived.push(request);
   }
 
+  /** Holds back all later requests until `endDelay`, while `request` waits in `RedisRequest.schedule`. */
   beginDelay(request: SequencedRequest): void {
     this.#delayed = request;
   }
@@ -129,7 +132,7 @@ export class RequestSequence {
     request.start(this.#run, this.#inFlight++ > 0, hasWaited);
   }
 
-  /** Results arrive from within the write router, which must finish before it receives new writes. */
+  /** Starts the waiting requests in a microtask, because the write router delivers the results and is not reentrant. */
   #scheduleStart(): void {
     if (this.#isStartScheduled) return;
     this.#isStartScheduled = true;
@@ -149,13 +152,13 @@ export class RequestSequence {
   /** Returns the request that may start now, if there is one. */
   #takeNext(): SequencedRequest | undefined {
     if (this.#run?.isHalted && this.#inFlight === 0) {
-      this.#next.push(...this.#postponed.splice(0).sort((a, b) => b.order - a.order));
+      this.#nextToStart.push(...this.#postponed.splice(0).sort((a, b) => b.order - a.order));
       this.#run = undefined;
       this.#window = 1;
     }
     if (!this.#canStart) return undefined;
-    if (this.#next.length === 0) this.#next = this.#arrived.splice(0).reverse();
-    return this.#next.pop();
+    if (this.#nextToStart.length === 0) this.#nextToStart = this.#arrived.splice(0).reverse();
+    return this.#nextToStart.pop();
   }
 }
 

@@ -13,6 +13,7 @@ import { POSTPONED, RESULT_DECODER, type RedisResult } from './result.js';
 import type { ScriptDigests } from './scripts.js';
 import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
 
+/** The parts of a client that are needed to submit a request. */
 export interface WritePath {
   readonly writes: WriteRouter;
   readonly shardMap: ClientShardMap;
@@ -30,6 +31,7 @@ type OnResult = (result: RedisResult) => void;
 export type OnDiscovery = (submission: Submission, discovery: Discovery) => Promise<RedisResult> | undefined;
 type OnError = (error: unknown) => void;
 
+/** A write that is not sent if its run halts while it waits in the client. */
 class RedisCall extends WriteCall {
   readonly #run: Run;
 
@@ -77,10 +79,10 @@ export class Submission implements SequencedRequest, Attempt {
     this.deadline = this.#newDeadline();
   }
 
-  start(run: Run, isFollower: boolean, hasWaited: boolean): void {
+  start(run: Run, hasPredecessor: boolean, hasWaited: boolean): void {
     const { shardMap, digests } = this.#path;
     const { schedule, aclScope } = this.request;
-    const commands = encodeRequest(this.request, this, digests, run.id, isFollower);
+    const commands = encodeRequest(this.request, this, digests, run.id, hasPredecessor);
     const onResult: OnResult = (result) => this.#onResult(result);
     const onError: OnError = (error) => this.#onError(error);
     if (schedule === undefined || (aclScope === undefined && !hasWaited)) {
@@ -151,6 +153,7 @@ export class Submission implements SequencedRequest, Attempt {
   #onError(cause: unknown): void {
     this.#sequence.endDelay(this);
     this.#sequence.onFinished(/* wasExecuted */ false);
+    // A read changes nothing, so its unknown outcome is reported as an error that is safe to retry.
     const isInDoubt = EraftError.is(cause) && cause.outcome === 'unknown' && cause.code !== 'ERAFT_ABORTED';
     if (isInDoubt && cause.code !== 'ERAFT_CLOSED' && isReadOnly(this.request))
       this.reject(new EraftError('ERAFT_READ_TIMEOUT', 'the read received no reply. Retry it', { cause }));

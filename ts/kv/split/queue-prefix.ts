@@ -25,7 +25,7 @@ const QUEUE_KEY_TYPES = Object.entries({
   failed: 'zset',
   queues: 'set',
 });
-/** A queue prefix ends at one of this many first colons of a key. */
+/** A queue prefix ends with a colon. Only this many colons of a key are tried, from the left. */
 const COLONS_MAX = 16;
 
 /** Returns the queue prefix with which `key` begins, if any. Keys are Latin-1 strings. */

@@ -67,7 +67,10 @@ export interface TxnLock {
   readonly lastKey: string;
 }
 
-/** A lock that a participant has granted, with its read set. Fetches add payloads that have only `pages`. */
+/**
+ * A lock that a participant has granted, with its read set. If the pages of Redis collections do not fit into that,
+ * further prepare steps (*fetches*) read them under the same lock. `pages` has their payloads.
+ */
 export type PreparedLock = TxnLock & KeySetChunk & { readonly pages: Uint8Array[] };
 
 /** `group` is the shard whose keys the event concerns. */
@@ -132,7 +135,10 @@ export class LockAttempt {
     return this.#state;
   }
 
-  /** Each shard needs its own `requestNext` event, so that a shard that refuses at once spares the remaining ones. */
+  /**
+   * True while the caller must send another `requestNext` event. Each event requests one shard, so that the others are
+   * not asked if one refuses at once.
+   */
   get hasUnrequestedShard(): boolean {
     return this.#shards.some(({ state }) => state === 'unrequested');
   }

@@ -11,7 +11,10 @@ type LogCommand = Command & Required<Pick<Command, 'permissions' | 'replicated'>
 
 const needs = (right: 'read' | 'write', keys: Args): Permission[] => keys.map((key) => keyPermission(right, key));
 
-/** Even if the command only reads, it runs concurrently only with the writes of its connection's pipeline. */
+/**
+ * Creates the listener's command for a table entry. Even a read gets the ordering class `write`, because it goes
+ * through the log: in a pipeline it may overlap with writes, but not with reads that bypass the log, such as GET.
+ */
 export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKeys }: RedisCommandSpec): LogCommand {
   return {
     arity,

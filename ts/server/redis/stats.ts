@@ -1,3 +1,4 @@
+// The counters of one Redis listener.
 export class RedisStats {
   /** The number of currently open connections. */
   connections = 0;

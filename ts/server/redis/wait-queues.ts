@@ -21,6 +21,7 @@ import { isSilent } from './keyspace-events.js';
 const LINGER_MS = 1_000;
 /** Lingering watches count towards no connection's memory, so their number is limited. */
 const LINGERING_MAX = 1_024;
+/** The delay before a failed watch starts again. */
 const RESTART_DELAY_MS = 100;
 
 export interface Waiter {
@@ -89,7 +90,7 @@ export class WaitQueues {
     else this.#lingering.set(awaited, this.#clock.after(LINGER_MS, stop));
   }
 
-  /** Any remaining waiters are in their first attempt, and start a new watch if they need one. */
+  /** Ends the key's watch. Any remaining waiters are in their first attempt, and start a new watch if they need one. */
   #stop(awaited: AwaitedKey): void {
     const { key, queues } = awaited;
     this.#lingering.delete(awaited);
@@ -116,10 +117,11 @@ export class WaitQueues {
     const steps = await this.#watchKey(fromLatin1(awaited.key), signal);
     signalQueues(awaited);
     for await (const { changes } of steps) {
-      // An XREADGROUP that finds nothing may still make a silent change, which must not wake it again.
+      // A *silent* change has no keyspace notification. An XREADGROUP that finds nothing makes one when it marks its
+      // consumer as seen, and must not wake itself.
       if (changes.some((change) => change.kind === CHANGE.put && !isSilent(change))) signalQueues(awaited);
       else if (changes.some(({ kind }) => kind === CHANGE.delete)) signalQueues(awaited, /* isDeletion */ true);
-      // While the workers of a queue are busy, nothing reads the change log.
+      // No client waits for the key now, so stop reading the change log until one does.
       if (this.#lingering.has(awaited))
         await new Promise<void>((resolve) => {
           awaited.resume = resolve;

@@ -37,7 +37,10 @@ export class WriteCombiner {
     this.#run = run;
   }
 
-  /** Takes one of `COMBINABLE_COMMANDS`. If it is too large, submits the earlier writes and returns undefined. */
+  /**
+   * Adds one of `COMBINABLE_COMMANDS`, and returns the request that it has joined. If the command is too large or its
+   * key is invalid, submits the earlier writes and returns undefined. The caller must then run the command alone.
+   */
   add(args: Args, database: number): CombinedWrites | undefined {
     const key = args[1] && storedKey(database, args[1]);
     if (key === undefined || !isValidKey(key) || args.length > ARGS_MAX || !args.every(isShort)) {
@@ -65,6 +68,7 @@ export class WriteCombiner {
     const keys: Buffer[] = [];
     let submit = (): void => undefined;
     const replies = new Promise<Reply[]>((resolve) => {
+      // The slice drops the reply of the leading SELECT, if there is one.
       submit = () => resolve(this.#run(commands, keys).then((all) => all.slice(-keys.length)));
     });
     return { group, commands, keys, replies, submit };
