@@ -1,3 +1,5 @@
+// The catalog of a backup location. A *restore point* is one consistent state of the cluster. It is restored from a
+// *chain*: a full backup, and the incremental backups that lead from there to the point.
 import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Random } from '../base/clock.js';
@@ -179,7 +181,7 @@ export class Catalog {
     }
   }
 
-  /** Gives a captured state its identity. Store it with `addFull`, `addIncrement`, or both. */
+  /** Assigns an id and a sequence number to a captured state. Store it with `addFull`, `addIncrement`, or both. */
   newPoint({ startedAtMs, timeMs, positions }: Omit<PositionedPoint, 'id' | 'sequence'>): PositionedPoint {
     const { random } = this.#requireWriter();
     const id = Array.from({ length: 16 }, () => Math.floor(random() * 16).toString(16)).join('');

@@ -1,3 +1,4 @@
+// The backup target for a directory. An object is written under a temporary name, and renamed once it is durable.
 import { randomUUID } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from 'node:fs/promises';

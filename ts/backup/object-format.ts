@@ -57,7 +57,7 @@ function uint32(value: number): Buffer {
   return bytes;
 }
 
-/** zlib restarts the checksum if an empty array has no memory behind it. */
+/** Continues a CRC-32. Skips an empty array, whose data pointer may be null, which makes zlib reset the checksum. */
 function extendChecksum(checksum: number, bytes: Uint8Array): number {
   return bytes.length === 0 ? checksum : crc32(bytes, checksum);
 }

@@ -1,4 +1,5 @@
-// The object that claims a location for a cluster. It also shows a node that it sees the location that was claimed.
+// The *owner marker* is the object that reserves a backup location for one cluster. A node that cannot find it is not
+// looking at the same storage, for example because a shared directory is not mounted.
 import { EraftError } from '../base/errors.js';
 import { type BackupTarget, NAME_PREFIX } from './target.js';
 

@@ -1,3 +1,4 @@
+// The catalog's in-memory index of restore points (see catalog.ts).
 import type { BackupObject, RestorePoint } from './object-format.js';
 
 /** An interval between two restore points, in Unix milliseconds. */

@@ -1,3 +1,4 @@
+// The backup target for `s3://` locations. Capitalized variables, such as `UploadId`, are parameters of the S3 API.
 import { subtle } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import type { CompletedPart, S3 } from '@aws-sdk/client-s3';
@@ -19,6 +20,7 @@ const TIMEOUT_MS = 20_000;
 const UPLOAD_BYTES_PER_MS_MIN = 100;
 /** Some servers copy the whole object when they join its parts. */
 const JOIN_MS_PER_PART = 1_000;
+/** A multipart upload that began this long ago is aborted, to free its parts. */
 const ABANDONED_AFTER_MS = 48 * 3_600_000;
 /** The HTTP statuses with which servers refuse expired or revoked credentials. */
 const REFUSAL_STATUSES = [400, 401, 403];
@@ -102,7 +104,7 @@ export class S3Target implements BackupTarget {
     await this.#send('delete from', (s3, options) => s3.deleteObject(this.#address(name), options), signal);
   }
 
-  /** Ignores failures, because not every server or access policy allows listing uploads. */
+  /** Aborts old multipart uploads. Ignores failures, because not every server or access policy allows listing uploads. */
   async discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
     const { Bucket, Key: Prefix } = this.#address(NAME_PREFIX);
     const query = { Bucket, Prefix, Delimiter: '/' };
@@ -154,7 +156,7 @@ function httpStatusOf(error: unknown): number | undefined {
   return (error as { $metadata?: { httpStatusCode?: number } }).$metadata?.httpStatusCode;
 }
 
-/** Uses only the error's code, because servers repeat the access key and the session token in their messages. */
+/** Describes an error by its code alone, because servers repeat the access key and session token in their messages. */
 function describeFailure(error: unknown): string {
   const { name, code } = error as NodeJS.ErrnoException;
   if (name === 'CredentialsProviderError')

@@ -1,3 +1,4 @@
+// The interface to the storage behind a backup location. directory-target.ts and s3-target.ts implement it.
 import { EraftError } from '../base/errors.js';
 
 export interface StoredObject {

@@ -1,3 +1,4 @@
+// Parses the durations in command-line arguments.
 import { invalidValue } from './exit.js';
 
 const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };

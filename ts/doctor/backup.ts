@@ -3,7 +3,7 @@ import { formatDuration } from '../base/format.js';
 import type { BackupStatus } from '../proto/continuous-backup.js';
 import type { Check, Finding } from './finding.js';
 
-/** Twice the age that the schedule allows with many shards. */
+/** The newest restore point is stale after this time: twice the age that the schedule allows with many shards. */
 const STALE_AFTER_MS = 120_000;
 
 export const checkBackup: Check = function* ({ status: { backup }, reachableNodes }) {

@@ -5,7 +5,7 @@ import { hasFields, isListOf, isNumber, isString } from './json-validators.js';
 export interface BackupOptions {
   /**
    * An absolute path of a directory that all nodes share, or `s3://bucket/prefix?endpoint=URL&region=NAME`. At most
-   * 1,024 characters. Each node takes S3 credentials from its own environment.
+   * 768 bytes. Each node takes S3 credentials from its own environment.
    */
   readonly target: string;
   /** The longest time between full backups, in milliseconds. At least 1,000. Default: one day. */

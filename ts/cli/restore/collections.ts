@@ -3,7 +3,10 @@ import { createHash } from 'node:crypto';
 import { type CollectionSource, readAll } from '../../client/collections/elements.js';
 import { type CollectionWriter, readParts, writePart } from '../transfer/collection-parts.js';
 
-/** Returns a hash of the contents. Equal hashes and sets may list their elements in different orders. */
+/**
+ * Returns a digest of a collection. It is the sum of the elements' digests, because two equal Redis hashes or sets may
+ * list their elements in different orders. For a list, each element's digest includes its position.
+ */
 export async function contentDigest(source: CollectionSource): Promise<bigint> {
   let [sum, rank] = [0n, 0];
   for await (const page of readAll(source)) {
@@ -26,6 +29,7 @@ export async function copyCollection(
   revision: number,
   ttlMs: () => number | undefined,
 ): Promise<boolean> {
+  // An update without commands only reads the key's WATCH stamp: its revision, followed by its expiry time.
   let stamp = await writer.update(Buffer.from(source.key), []);
   if (stamp?.readBigUInt64LE() !== BigInt(revision)) return false;
   for await (const part of readParts(source)) {

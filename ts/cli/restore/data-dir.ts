@@ -73,7 +73,10 @@ function confsOf(snapshots: readonly InspectedSnapshot[]): GroupConf[] {
   return snapshots.filter(({ conf }) => conf !== '').map(({ conf }) => decodeGroupConf(Buffer.from(conf, 'hex')));
 }
 
-/** The setting is not restored, because the new cluster's machines may not meet the clock assumption of leases. */
+/**
+ * Tells the user if the original cluster used read leases. That setting is not restored, because the new cluster's
+ * machines may not meet the clock assumption of leases.
+ */
 async function reportReadLeases(snapshots: readonly InspectedSnapshot[], io: Io): Promise<void> {
   const ms = confsOf(snapshots).find(({ readLeaseMs }) => readLeaseMs)?.readLeaseMs;
   if (ms === undefined) return;

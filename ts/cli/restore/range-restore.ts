@@ -155,6 +155,7 @@ export class RangeRestore {
   }
 }
 
+/** Decides what to do with a key. A scan returns no elements, so an `unchanged` collection must still be compared. */
 function plannedOutcome({ saved, live }: Pair, replace: boolean): keyof RestoreCounts {
   if (saved === undefined) return replace ? 'deleted' : 'kept';
   if (live === undefined) return 'created';

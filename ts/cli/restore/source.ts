@@ -78,7 +78,7 @@ function readFileOrPipe(source: string, { stdin }: Io, temporary: TemporaryDirec
 }
 
 /** Returns a warning if the chosen point may lack more writes than the user expects. */
-function describeShortfall(catalog: Catalog, atMs: number, pointMs: number): string | undefined {
+function describeOldPoint(catalog: Catalog, atMs: number, pointMs: number): string | undefined {
   const gap = catalog.gaps().find(({ fromMs, toMs }) => fromMs < atMs && atMs < toMs);
   const choice = `The last restore point before it is ${formatTime(pointMs)}, ${formatDuration(atMs - pointMs)} earlier`;
   if (gap !== undefined)
@@ -110,8 +110,8 @@ async function download(
   const chain = chooseChain(catalog, atMs);
   const last = chain.increments.at(-1) ?? chain.full;
   const { startedAtMs, timeMs } = last.point;
-  const shortfall = describeShortfall(catalog, atMs ?? timeMs, timeMs);
-  if (shortfall !== undefined) await write(io.stderr, `eraft: warning: ${shortfall}\n`);
+  const warning = describeOldPoint(catalog, atMs ?? timeMs, timeMs);
+  if (warning !== undefined) await write(io.stderr, `eraft: warning: ${warning}\n`);
   const bytes = chain.increments.reduce((sum, increment) => sum + increment.bytes, chain.full.bytes);
   const files = await withStatusLine(
     io,

@@ -36,7 +36,7 @@ const ADD_COMMANDS = { hash: 'hset', list: 'rpush', set: 'sadd', zset: 'zadd' };
 /** The possible numbers of words in a stream's elements other than entries. */
 const STREAM_WORD_COUNTS = new Map(Object.entries({ state: [2, 4], group: [3, 4], consumer: [3], pending: [6] }));
 
-/** Yields at least one part. */
+/** Reads a collection and divides it into parts, of which there is at least one. The last one gets `ttlMs`. */
 export async function* readParts(source: CollectionSource, ttlMs?: number): AsyncGenerator<CollectionPart, void> {
   const { key, collection } = source;
   // Each element of a stream is written by its own command, which repeats the key.
@@ -82,7 +82,10 @@ function hasValidShape(collection: CollectionType, element: Element): boolean {
   return kind === 'entry' ? length >= 4 && length % 2 === 0 : STREAM_WORD_COUNTS.get(kind)?.includes(length) === true;
 }
 
-/** See `RedisCommands.update` for the stamps. */
+/**
+ * Writes one part, and returns the key's new WATCH stamp. If `stamp` is given and the key has changed since it was
+ * returned, writes nothing and returns undefined.
+ */
 export function writePart(
   writer: CollectionWriter,
   { key, collection, part, elements, ttlMs }: CollectionPart,

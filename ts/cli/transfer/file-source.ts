@@ -90,7 +90,7 @@ export class FileSource implements ImportSource {
     return `${this.#exportId}${this.#resumableLine}`;
   }
 
-  /** A plain line number is accepted for any input. */
+  /** Checks that the import can resume at the next line. A position without a fingerprint matches any input. */
   #assertSameExport(): void {
     if (this.#openPart !== undefined)
       throw invalidValue(
@@ -133,6 +133,7 @@ export class FileSource implements ImportSource {
     return undefined;
   }
 
+  /** Checks that the parts of a collection are on consecutive lines, starting with part 0. */
   #trackParts(line: Line): void {
     const [open, next] = [this.#openPart, 'part' in line && 'key' in line ? line : undefined];
     const isExpected =

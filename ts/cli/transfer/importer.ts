@@ -57,7 +57,7 @@ export class Importer {
     }
   }
 
-  /** Redis requests are not ordered with puts, so these run while no put is in flight. */
+  /** Writes parts of collections. It first waits for all puts, because Redis requests are not ordered with them. */
   async #writeParts(parts: readonly CollectionPart[], position: string | undefined): Promise<void> {
     if (!(await this.#allStored)) return;
     await Promise.all(parts.map((part) => writePart(this.#collections, part)));

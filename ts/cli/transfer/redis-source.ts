@@ -1,5 +1,5 @@
-// Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only for one run of the
-// server, because each run seeds its hash tables differently.
+// Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only until Redis
+// restarts, because each process seeds its hash tables differently.
 import { isIP } from 'node:net';
 import { Redis } from 'ioredis';
 import { MiB } from '../../base/limits.js';

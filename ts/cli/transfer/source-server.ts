@@ -114,7 +114,10 @@ export function sourceError({ kind, host, port, password }: SourceServer, error:
   );
 }
 
-/** Returns the start of a position. It prevents resuming with another source or prefix, which would omit keys. */
+/**
+ * Returns a short hash of a source and a prefix, with which a `--resume` position begins. It prevents resuming with
+ * another source or prefix, which would omit keys.
+ */
 export function fingerprint(sourceId: string, prefix: Buffer): string {
   return createHash('sha256').update(`${sourceId}\n`).update(prefix).digest('hex').slice(0, 8);
 }

@@ -1,3 +1,4 @@
+// Turns a cross-shard snapshot of all groups into a *capture*, from which full and incremental backups are streamed.
 import { EraftError } from '../../base/errors.js';
 import {
   decodePositionReply,
@@ -37,6 +38,7 @@ export interface Capture {
 export interface PinnedGroups extends Pick<Capture, 'startedAtMs' | 'timeMs' | 'release'> {
   /** The meta group, and then the shards in key order. */
   readonly groups: readonly number[];
+  /** Reads from one group what `content` selects (ts/proto/backup-content.ts). */
   stream(group: number, content: Uint8Array): ByteStream;
 }
 

@@ -1,3 +1,5 @@
+// Incremental backups are read from the shards' change logs. A shard records its changes only for a limited time after
+// a `retainChanges` command, so that command must be repeated.
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -48,11 +50,14 @@ export class ChangeLogs {
     await Promise.allSettled(renewals);
   }
 
+  /** Makes the next `keepRecording` renew this shard, even if it is not due. */
   onNotRecording(group: number): void {
     this.#renewedAtByGroup.delete(group);
   }
 
-  /** Returns the largest growth of any shard that responds. */
+  /**
+   * Returns the most bytes that one shard's change log has gained after `since`. An unresponsive shard counts as zero.
+   */
   async bytesSince(since: readonly GroupPosition[]): Promise<number> {
     const positions = new Map(since.map(({ group, changeLog }) => [group, changeLog]));
     const { shards } = this.#cluster.shardMap.map;

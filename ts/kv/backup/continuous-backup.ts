@@ -1,3 +1,4 @@
+// Starts and stops this node's part in continuous backup, as the setting and the leadership change.
 import { isAbsolute } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Catalog } from '../../backup/catalog.js';
@@ -25,7 +26,7 @@ interface ContinuousBackupDeps extends Pick<BackupScheduleDeps, 'source' | 'cloc
 }
 
 /** What this node does for as long as the setting and its leadership stay the same. */
-interface Session {
+interface BackupTask {
   readonly setting: BackupSetting;
   /** Undefined on a follower. */
   readonly leaderTerm: number | undefined;
@@ -42,9 +43,10 @@ interface Session {
  */
 export class ContinuousBackup {
   readonly #deps: ContinuousBackupDeps;
+  /** One controller for each call of `claim` in progress, so that `close` can abort it. */
   readonly #claims = new Set<AbortController>();
-  #session: Session | undefined;
-  /** Kept across sessions, because it remembers whether the target hangs. */
+  #task: BackupTask | undefined;
+  /** Kept across tasks, because it remembers whether the target hangs. */
   #lastTarget: { readonly location: string; readonly target: BackupTarget } | undefined;
 
   constructor(deps: ContinuousBackupDeps) {
@@ -55,8 +57,8 @@ export class ContinuousBackup {
   get status(): BackupStatus | undefined {
     const setting = this.#deps.cluster.membership.conf.backup;
     if (setting === undefined) return undefined;
-    const session = this.#session?.setting.target === setting.target ? this.#session : undefined;
-    return { ...setting, ...(session?.schedule?.progress ?? { ranges: [], gaps: [], problem: session?.problem }) };
+    const task = this.#task?.setting.target === setting.target ? this.#task : undefined;
+    return { ...setting, ...(task?.schedule?.progress ?? { ranges: [], gaps: [], problem: task?.problem }) };
   }
 
   /**
@@ -75,7 +77,7 @@ export class ContinuousBackup {
         throw new EraftError('ERAFT_CONFIG', 'a directory must be given as an absolute path');
       const target = this.#targetAt(location);
       const isClaimed = await hasOwnerMarker(target, clusterId, signal);
-      // The retention of a full target must remain changeable, so nothing is written to the target in use.
+      // Write nothing to the target in use, so that an operator can shorten the retention when it is out of space.
       if (isClaimed && cluster.membership.conf.backup?.target === location) return;
       // Opening the catalog lists the whole target, and refuses one that belongs to another cluster.
       if (!isClaimed) await Catalog.open(target, { writer: { clusterId, random }, signal });
@@ -93,43 +95,42 @@ export class ContinuousBackup {
     const setting =
       membershipState === 'member' && membership.clusterId !== '' && !isStopped ? membership.conf.backup : undefined;
     const leaderTerm = metaReplica.role === 'leader' ? metaReplica.term : undefined;
-    if (this.#session?.leaderTerm !== leaderTerm || !isDeepStrictEqual(this.#session?.setting, setting))
-      this.#endSession();
+    if (this.#task?.leaderTerm !== leaderTerm || !isDeepStrictEqual(this.#task?.setting, setting)) this.#endTask();
     if (setting === undefined) return;
-    this.#session ??= { setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
-    if (now >= this.#session.nextCheckAt) void this.#work(this.#session);
+    this.#task ??= { setting, leaderTerm, controller: new AbortController(), nextCheckAt: now };
+    if (now >= this.#task.nextCheckAt) void this.#work(this.#task);
   }
 
   /** Aborts all accesses to the target, without waiting for them. */
   close(): void {
-    this.#endSession();
+    this.#endTask();
     for (const claim of this.#claims) claim.abort();
   }
 
-  #endSession(): void {
-    this.#session?.controller.abort();
-    this.#session = undefined;
+  #endTask(): void {
+    this.#task?.controller.abort();
+    this.#task = undefined;
   }
 
-  async #work(session: Session): Promise<void> {
+  async #work(task: BackupTask): Promise<void> {
     const { cluster, clock } = this.#deps;
-    session.nextCheckAt = Number.POSITIVE_INFINITY;
+    task.nextCheckAt = Number.POSITIVE_INFINITY;
     try {
-      const target = this.#targetAt(session.setting.target);
-      if (session.leaderTerm !== undefined) await this.#runSchedule(session, target);
-      else if (!(await hasOwnerMarker(target, cluster.membership.clusterId, session.controller.signal)))
+      const target = this.#targetAt(task.setting.target);
+      if (task.leaderTerm !== undefined) await this.#runSchedule(task, target);
+      else if (!(await hasOwnerMarker(target, cluster.membership.clusterId, task.controller.signal)))
         throw missingMarkerError(target);
-      session.problem = undefined;
+      task.problem = undefined;
     } catch (error) {
-      session.problem = describeFailure(error);
+      task.problem = describeFailure(error);
     }
-    session.nextCheckAt = clock.now() + FOLLOWER_CHECK_INTERVAL_MS;
+    task.nextCheckAt = clock.now() + FOLLOWER_CHECK_INTERVAL_MS;
   }
 
-  #runSchedule(session: Session, target: BackupTarget): Promise<void> {
+  #runSchedule(task: BackupTask, target: BackupTarget): Promise<void> {
     const { cluster, source, clock, unixMs, random } = this.#deps;
-    const { signal } = session.controller;
-    session.schedule = new BackupSchedule({
+    const { signal } = task.controller;
+    task.schedule = new BackupSchedule({
       source,
       target,
       clock,
@@ -137,13 +138,13 @@ export class ContinuousBackup {
       random,
       signal,
       clusterId: cluster.membership.clusterId,
-      setting: session.setting,
+      setting: task.setting,
       shards: () => cluster.shardMap.shards,
       report: (type, message) => {
         if (!signal.aborted) this.#report(type, message);
       },
     });
-    return session.schedule.run();
+    return task.schedule.run();
   }
 
   #report(type: BackupEventType, message: string): void {

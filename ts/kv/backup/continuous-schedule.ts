@@ -10,15 +10,23 @@ import type { BackupSetting, BackupStatus } from '../../proto/continuous-backup.
 import type { BackupSource, ByteStream } from './backup-source.js';
 import type { Capture } from './capture.js';
 
-/** These leave time for the upload within the promised ages, 10 s and 60 s. A point of many shards pauses writes. */
+/**
+ * The time between restore points. It leaves time for the upload, so that the newest point stays younger than 10 s with
+ * one shard and 60 s with several. Points of several shards are less frequent, because each briefly pauses writes.
+ */
 const POINT_INTERVAL_MS = { oneShard: 5_000, manyShards: 20_000 };
 const RETRY_MS = 2_000;
 const CAPTURE_TIMEOUT_MS = 5_000;
-/** A quarter of a change log's capacity. The rest is for the writes until the next poll, and during an upload. */
+/**
+ * A point is taken early once a shard's change log has grown by this much, a quarter of its capacity. The rest is for
+ * the writes until the next poll, and during an upload.
+ */
 const BACKLOG_BYTES_MAX = 32 * MiB;
 const POLL_MS_MIN = 500;
 const POLL_MS_PER_SHARD = 20;
-/** A chain is long when its incremental backups exceed this size, and twice that of its full backup. */
+/**
+ * A full backup is taken early once the chain's incremental backups reach this size, and twice that of its full backup.
+ */
 const LONG_CHAIN_BYTES = 1_024 * MiB;
 /** What each incremental backup counts in addition to its size, because a restore fetches it separately. */
 const FILE_COST_BYTES = 256 * KiB;
@@ -87,13 +95,13 @@ export class BackupSchedule {
     };
   }
 
-  /** Never rejects. */
+  /** Takes restore points until `signal` aborts. Never rejects, and may never resolve (see `#sleep`). */
   async run(): Promise<void> {
     const { clock, signal } = this.#deps;
     while (!signal.aborted) {
       const startedAt = clock.now();
       const succeeded = await this.#attempt('point', () => this.#takePoint());
-      // A full target fails every point, and only pruning can make room.
+      // Prune after a failure too: if the target is out of space, no point succeeds until backups are deleted.
       void this.#pruneIfDue();
       if (succeeded) await this.#waitForNextPoint(startedAt);
       else await this.#sleep(Math.min(this.#intervalMs, Math.max(RETRY_MS, this.#intervalMs / 4)));

@@ -1,3 +1,4 @@
+// Adds timeouts to a backup target.
 import { type BackupTarget, type StoredObject, throwIfAborted } from '../../backup/target.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
