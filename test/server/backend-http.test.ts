@@ -134,7 +134,7 @@ for (const backendKind of HTTP_BACKENDS) {
       const failed = deferred<unknown>();
       const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
         incoming.body(1_000).catch((error: unknown) => {
-          response.send(200, {}, 'nobody hears this');
+          response.send(200, {}, 'never received');
           failed.fire(error);
         });
         started.fire();

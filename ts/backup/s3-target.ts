@@ -104,7 +104,7 @@ export class S3Target implements BackupTarget {
     await this.#send('delete from', (s3, options) => s3.deleteObject(this.#address(name), options), signal);
   }
 
-  /** Aborts old multipart uploads. Ignores failures, because not every server or access policy allows listing uploads. */
+  /** Aborts old multipart uploads. Ignores failures, because not every server or access policy allows listing them. */
   async discardAbandonedUploads(signal?: AbortSignal): Promise<void> {
     const { Bucket, Key: Prefix } = this.#address(NAME_PREFIX);
     const query = { Bucket, Prefix, Delimiter: '/' };

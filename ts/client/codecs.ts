@@ -93,7 +93,8 @@ const TUPLE_CODEC: Codec<Tuple> = {
     if (!packTuple(tuple).equals(bytes)) throw new TypeError('the bytes are not a complete tuple');
     return tuple;
   },
-  // No element starts with 0xff. That byte follows the prefix only if its last string continues with a zero byte.
+  // No element starts with 0xff, so this bound is above all tuples that extend the prefix. It excludes a tuple in which
+  // the prefix's last string continues with a zero byte, because that byte is escaped as 0x00 0xff.
   prefixEnd: (prefix) => Buffer.concat([packTuple(prefix), Buffer.of(0xff)]),
 };
 

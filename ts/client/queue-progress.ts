@@ -9,7 +9,7 @@
 /** The time of an event that has not happened. */
 export const NEVER = Number.NEGATIVE_INFINITY;
 
-/** These two bound the history. Omitting a response from it can only make a timeout earlier. */
+/** The history has at most `HISTORY_MAX` responses, about this far apart. Omitting one only makes a timeout earlier. */
 const RESOLUTION_MS = 20;
 const HISTORY_MAX = 256;
 

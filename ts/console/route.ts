@@ -1,5 +1,5 @@
-// The console's place is in the URL's fragment, as in `#keys?prefix=user:&key=user:1`, so that it can be shared. Keys
-// and prefixes are escaped as they are displayed (bytes.ts).
+// The URL's fragment holds the console's current view, as in `#keys?prefix=user:&key=user:1`, so that it can be shared
+// as a link. Keys and prefixes are escaped as they are displayed (bytes.ts).
 import { useLayoutEffect, useState } from 'preact/hooks';
 
 export interface Route {

@@ -1,3 +1,4 @@
+// Counts the keys and bytes of a shard, one bounded span at a time.
 import { toLatin1 } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { UINT32_MAX } from '../base/limits.js';

@@ -15,20 +15,20 @@ import type { TargetPlacement } from './target-placement.js';
  */
 export function placeWholeShards(targets: readonly TargetPlacement[], { healthy }: CandidateNodes): void {
   const unpinned = targets.filter(({ shard }) => shard.pinned === null);
-  const isFree = ({ replicaCount, requiredNodes, shard }: TargetPlacement): boolean =>
+  const canMoveWhole = ({ replicaCount, requiredNodes, shard }: TargetPlacement): boolean =>
     replicaCount > 1 && 2 * replicaCount <= healthy.length && requiredNodes.length === 0 && !shard.diverged?.length;
   // The first shards start on all voters of the meta group, so they can shrink to any copyset without copying data.
   const isOnAllNodes = ({ currentNodes }: TargetPlacement): boolean =>
     currentNodes.length === healthy.length && currentNodes.every((node) => node.isHealthy);
   const changed = unpinned.filter(({ nodes, currentNodes }) => nodes !== currentNodes);
   // Other planned changes, such as repairs, may balance the counts without further copies.
-  if (!changed.every((target) => isFree(target) && isOnAllNodes(target))) return;
+  if (!changed.every((target) => canMoveWhole(target) && isOnAllNodes(target))) return;
   for (const target of changed) setNodes(target, []);
   for (const target of changed) {
     const emptiestFirst = [...healthy].sort((a, b) => a.replicaCount - b.replicaCount);
     setNodes(target, chooseCopyset(emptiestFirst, target.replicaCount));
   }
-  moveToEmptiestNodes(new Set(unpinned.filter(isFree)), healthy);
+  moveToEmptiestNodes(new Set(unpinned.filter(canMoveWhole)), healthy);
 }
 
 function moveToEmptiestNodes(movable: Set<TargetPlacement>, healthy: readonly CandidateNode[]): void {

@@ -1,3 +1,5 @@
+// Moves shard leaders away from a node that is running out of CPU. An *assignment* records the node to which a leader
+// was moved (*spread*) for that reason. ts/kv/admin/load-reporter.ts sends the reports.
 import type { LoadReport, ShardDescriptor } from '../proto/control-messages.js';
 import { CandidateNodes } from './candidate-nodes.js';
 import type { LoadAssignment, PlacementOverrides } from './overrides.js';
@@ -9,11 +11,13 @@ const SATURATED_PERCENT = 85;
 const HEADROOM_PERCENT = 60;
 /** Leaders stay if moving them would lower the node's utilization by less than this. */
 const RELIEF_PERCENT_MIN = 5;
-/** Durations in report intervals, which normally last two seconds. */
+/** Leaders are spread once their node is saturated in this many consecutive reports, normally two seconds apart. */
 const SPREAD_AFTER_REPORTS = 5;
 /** Once one destination has shown headroom for `SPREAD_AFTER_REPORTS`, the others need to show it only for this long. */
 const SHARE_AFTER_REPORTS = 3;
+/** An assignment is removed once its shard has been calm (see `CALM_RATE_FACTOR`) for this many report intervals. */
 const GATHER_AFTER_REPORTS = 150;
+/** A node's load is forgotten after this many intervals without a report. */
 const STALE_AFTER_REPORTS = 4;
 /** A moved leader may move again once its request rate has grown by this factor since the assignment. */
 const REASSIGN_RATE_FACTOR = 1.5;

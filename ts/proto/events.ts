@@ -4,7 +4,10 @@ import { decodeJson } from './json-frames.js';
 import { hasFields, isListOf, isNonNegativeInteger, isOptional, isString, requireInteger } from './json-validators.js';
 import { malformed } from './table-reader.js';
 
-/** The position of a type selects its ring in the store, so add new types at the end. There is room for 16. */
+/**
+ * The store keeps each type's latest events in a ring buffer, its *ring*. The position of a type selects the ring, so
+ * add new types at the end. There is room for 16.
+ */
 export const EVENT_TYPES = [
   'election',
   'shard-election',

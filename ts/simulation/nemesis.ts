@@ -121,7 +121,7 @@ export class Nemesis {
     replace: async (victim) => {
       this.#isReplacing = true;
       const replacement = this.#addNode({
-        peerListen: `newcomer-${this.counts.replace}:2470`,
+        peerListen: `new-node-${this.counts.replace}:2470`,
         join: async (request) =>
           toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
       });

@@ -14,7 +14,7 @@ export const guessSession: Fault = (sim) => {
   const batch = sim.clientNetwork.lastBatch;
   if (leader === 0 || batch === null) return null;
   const { kvNode, clock } = sim.cluster.node(leader);
-  const frame = putFrame([{ key: 'stranger', value: 'was here' }]);
+  const frame = putFrame([{ key: 'attacker', value: 'was here' }]);
   // SESSION_SECRET is a fixed test value, whereas the client's real secret is random.
   stampSession(
     frame,

@@ -10,7 +10,7 @@ import type { RequestOptions, StoredEntries, TransactionBackend } from './backen
 import { ReadSet } from './read-set.js';
 import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';
 
-/** Up to this size of values, reading keys again is a cheaper validation than a log entry. */
+/** Up to this size of values, `validate` reads the keys again. Above it, checking them in a log entry is cheaper. */
 const REREAD_BYTES_MAX = 1 * MiB;
 
 /** A key that a scan passes, because it is stored, written or both. */
@@ -24,7 +24,10 @@ export class Attempt {
   readonly #backend: TransactionBackend;
   readonly #options: RequestOptions;
   readonly #assertInTime: () => void;
-  /** The sets are created late and dropped early, because objects that outlive a request are costly to collect. */
+  /**
+   * The read set and the write set are created on first use, and dropped when the commit is sent. Objects that stay
+   * alive during a request cost the garbage collector more.
+   */
   #readSet: ReadSet | undefined;
   #writeSet: WriteSet | undefined;
   #pointReadCount = 0;

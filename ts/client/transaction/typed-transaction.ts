@@ -103,7 +103,7 @@ export class TypedTransaction<K, V> implements Transaction<K, V> {
   }
 }
 
-/** @throws ERAFT_WRONG_TYPE */
+/** Returns `entry`. @throws ERAFT_WRONG_TYPE if it is a Redis collection, which has no value. */
 function withValue(entry: StoredEntry): StoredEntry {
   assertNoCollection(entry.key, entry.collection);
   return entry;

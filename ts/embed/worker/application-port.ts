@@ -1,3 +1,4 @@
+// Flow control for the messages from the worker to the application's thread.
 import type { MessagePort } from 'node:worker_threads';
 import type { Logger } from '../../base/logger.js';
 import type { SendCapacity } from '../../base/send-capacity.js';

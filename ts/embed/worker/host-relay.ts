@@ -1,3 +1,4 @@
+// The worker's counterpart of `WorkerHost` (worker-host.ts).
 import { EraftError } from '../../base/errors.js';
 import type { NodeState } from '../node-handle.js';
 import type { LocalHost } from '../node-host.js';

@@ -14,7 +14,7 @@ export const SLOT = {
   unreadBytes: 0,
   /** The number of other messages that it has not received yet. */
   unreadMessages: 1,
-  /** The version of the only `ReadRoutes` that may be used. */
+  /** The version of the current `ReadRoutes`. The application's thread must not read with older ones. */
   routesVersion: 2,
   /** The number of direct reads, modulo 2³². Only the application's thread writes it. */
   directReads: 3,

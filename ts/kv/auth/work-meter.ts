@@ -20,6 +20,7 @@ import { KEY_WORK, SCRIPT_WORK_MAX } from './quota.js';
 
 const METERED_KINDS = [COMMAND.deleteRange, COMMAND.append, COMMAND.redis];
 const REDIS_KINDS = [COMMAND.redis];
+/** The estimate that a frame with Redis requests is charged while it is in flight. Its response refunds it. */
 const REDIS_FRAME_WORK = SCRIPT_WORK_MAX / 8;
 
 /** Matches the write frames of one connection with their responses. */

@@ -13,6 +13,7 @@ export class ClusterEvents {
   readonly #cluster: ClusterView;
   readonly #network: Pick<Network, 'connected'>;
   readonly #record: RecordEvent;
+  /** The last term in which each replica was seen as the leader, so that an election is recorded once. */
   readonly #ledTerms = new WeakMap<ReplicaHandle, number>();
   /** The members, each with the time at which this process first saw it. */
   readonly #members = new Map<number, number>();
@@ -79,7 +80,10 @@ export class ClusterEvents {
     }
   }
 
-  /** Among connected nodes, the one with the lowest id reports. Unlike a leader, it also exists without a quorum. */
+  /**
+   * Returns whether this node records the reachability of `node`. Among connected nodes, the one with the lowest id
+   * does. The leader is not used, because there is none without a quorum.
+   */
   #reportsOn(node: number): boolean {
     const { nodeId, membership } = this.#cluster;
     return !membership.ids.some((other) => other < nodeId && other !== node && this.#network.connected(other));

@@ -1,13 +1,17 @@
+// Bounds the events that a node sends to the event log in one batch.
 import { ringOf, type StoredEvent } from '../../proto/events.js';
 
-/** The different events of one type in a batch. Further ones are only counted. */
+/** The most distinct events of one type in a batch. Further ones are only counted, in summary events. */
 const DISTINCT_MAX = 8;
-/** The users for whom those further events are counted separately. */
+/** The most users that get a summary event of their own, per type. All other users share one. */
 const COUNTED_USERS_MAX = 4;
 /** The limit of native/core/src/store/apply/events.rs. */
 const EVENT_BYTES_MAX = 1024;
 const TEXT_LENGTH_MAX = 400;
-/** A deletion of this many keys is bounded and stored with the flushes, where routine small ones cannot displace it. */
+/**
+ * A range deletion of at least this many keys shares the limit and the ring of `flush` events (FLUSHDB and FLUSHALL),
+ * so that frequent small deletions cannot evict it.
+ */
 const LARGE_DELETION_KEYS = 100;
 
 /** Holds and coalesces the events that a node has not sent yet. Each type has its own bound. */
@@ -56,7 +60,7 @@ export class EventBuffer {
   }
 }
 
-/** Keeps the first time, because an operator restores to a time before a deletion began. */
+/** Merges two equal events. It keeps the earlier time, because an operator restores to before a deletion began. */
 function coalesce({ timeMs, count = 1, deletedCount = 0 }: StoredEvent, next: StoredEvent): StoredEvent {
   return { ...next, timeMs, count: count + 1, deletedCount: deletedCount + (next.deletedCount ?? 0) || undefined };
 }

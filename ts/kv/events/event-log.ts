@@ -26,6 +26,7 @@ import { EventBuffer } from './event-buffer.js';
 const FIRST_DELAY_MS = 100;
 /** The minimum time between two batches of a node, which bounds the load that events cause. */
 const BATCH_INTERVAL_MS = 1_000;
+/** The number of recent writes that are remembered, so that a client's retry causes no second event. */
 const WRITE_IDS_MAX = 1_024;
 
 type NumberedEvent = StoredEvent & { readonly id: number };

@@ -1,3 +1,4 @@
+// Creates the events that requests cause: range deletions, FLUSHDB and FLUSHALL, and administrative actions.
 import { formatKey } from '../../base/format-key.js';
 import type { EventType, StoredEvent } from '../../proto/events.js';
 

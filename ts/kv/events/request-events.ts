@@ -14,7 +14,7 @@ import type { Requester } from '../requester.js';
 import { auditEvent, type RecordEvent, rangeDeletionEvent } from './event.js';
 
 const OBSERVED_COMMANDS = [COMMAND.deleteRange, COMMAND.events];
-/** More than an event shows of a key. */
+/** The bounds of a deleted range are truncated to this length, which is more than an event displays. */
 const BOUND_BYTES_MAX = 256;
 
 /** The bounds of a batch's range deletions, by the position of the command. */

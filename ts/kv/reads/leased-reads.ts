@@ -1,3 +1,4 @@
+// Linearizable reads under a read lease. The numbered rules are in docs/internals/read-leases.md.
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { copySlice } from '../../proto/table-reader.js';

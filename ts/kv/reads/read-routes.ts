@@ -91,8 +91,9 @@ export class ReadRoutePublisher {
 }
 
 /**
- * Like `KeyExpiry.isDowntimePending`, but also true while no key has a TTL. Replaying the log can create such a key,
- * and another thread would see it before this one does.
+ * Returns true for a sole voter that has not applied its no-op entry yet. That entry adds the node's downtime to the
+ * expiry clock, so an earlier read could return an expired key. Unlike `KeyExpiry.isDowntimePending`, this is also true
+ * while no key has a TTL: replaying the log can create one, and another thread would see it before this one does.
  */
 function mayHaveDowntimePending(replica: ReplicaHandle): boolean {
   const { latestConf } = replica;

@@ -1,3 +1,4 @@
+// The synchronous read of one key, for the node's own thread and for an application whose node runs in a worker.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { CACHED_READ, type StateMachine } from '../../storage/index.js';

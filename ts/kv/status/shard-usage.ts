@@ -18,7 +18,10 @@ const THROTTLE_MS_MAX = 1_000;
 const RECOUNT_MS_PER_SPAN = 5_000;
 /** A span below both limits has reached the end of the shard, unless most of its rows have expired. */
 const SHORT_SPAN = { keys: 8_192, bytes: 2 * MiB };
-/** Ends a pass. It is high enough to get through four million consecutive rows that have mostly expired. */
+/**
+ * A pass ends after this many consecutive short spans. That is enough to get through four million consecutive rows that
+ * have mostly expired.
+ */
 const SHORT_SPANS_MAX = 256;
 /** Keeps a node's status well within one message. */
 const SHARDS_LISTED_MAX = 4_096;

@@ -17,7 +17,7 @@ const PAUSE_FACTOR = { background: 49, urgent: 1 } as const;
 /** Limits the pause after a step that was slow for another reason, such as a paused process. */
 const PAUSE_MS_MAX = 10_000;
 /** A task is dropped if the leader has not repeated its request for this long. */
-const LEASE_MS = 10_000;
+const ABANDONED_AFTER_MS = 10_000;
 /** A digest fails if the replica takes longer than this to reach its index, or the disk to perform one step. */
 const WAIT_MS_MAX = 30_000;
 
@@ -86,7 +86,7 @@ export class LocalTasks {
   tick(now: number): void {
     const isDiskStalled = now - (this.#stepStartedAt ?? now) > WAIT_MS_MAX;
     for (const task of this.#tasks.values()) {
-      if (task.replica.isStopped || now - task.lastRequestAt > LEASE_MS) this.#drop(task);
+      if (task.replica.isStopped || now - task.lastRequestAt > ABANDONED_AFTER_MS) this.#drop(task);
       else if (task.state === 'waiting' && now - task.createdAt > WAIT_MS_MAX)
         this.#finish(task, { problem: 'the replica is too far behind' });
       else if (task.state === 'digesting' && isDiskStalled)

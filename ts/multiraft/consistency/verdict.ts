@@ -1,3 +1,5 @@
+// Decides from the digests of a group's members which of them have diverged. A *marked* member is one that the group's
+// verdict lists as diverged.
 import type { ShardCheck, Verdict } from '../../proto/consistency.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';

@@ -77,7 +77,7 @@ export class LeaseGrantor {
     return limit;
   }
 
-  /** A member that responds in this term has ended its lease of any earlier term (rule 6). */
+  /** Releases the sender's inherited lease: a member that responds in this term has ended all older leases (rule 6). */
   onRaftMessage({ type, from, term }: Message): void {
     if (this.hasHolders && term === this.term && (type === 'appendReply' || type === 'heartbeatReply'))
       this.#release((lease) => lease.member === from && lease.holderId === undefined);
@@ -92,7 +92,10 @@ export class LeaseGrantor {
     this.#release((lease) => lease.member === replica && lease.holderId === holderId);
   }
 
-  /** A removal commits only after the member's lease has ended (rules 3 and 7). That member acknowledges nothing more. */
+  /**
+   * Stops waiting for removed members, which acknowledge no further entries. That is safe because a removal commits
+   * only after the member's lease has ended (rules 3 and 7).
+   */
   releaseRemoved({ members }: GroupConf): void {
     if (this.hasHolders) this.#release((lease) => lease.holderId !== undefined && !members.has(lease.member));
   }
@@ -117,8 +120,8 @@ export class LeaseGrantor {
     const durationMs = this.#durationFor(request);
     if (durationMs === 0) return;
     if (request.replica !== raft.id) this.#record(request, durationMs);
-    const terms = { durationMs, index: raft.lastIndex, logTimeHorizon: logTime() + durationMs };
-    send(request.replica, { ...request, type: 'leaseGrant', ...terms });
+    const grantFields = { durationMs, index: raft.lastIndex, logTimeHorizon: logTime() + durationMs };
+    send(request.replica, { ...request, type: 'leaseGrant', ...grantFields });
   }
 
   #record({ replica: member, holderId }: LeaseRequest, durationMs: number): void {

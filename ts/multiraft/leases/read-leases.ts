@@ -25,6 +25,7 @@ export interface NodeLeaseOptions {
   readonly clusterLeaseMs: () => number | undefined;
   /** Returns false if the cluster does not accept this node's data, so that none of it may be read. */
   readonly isParticipating: () => boolean;
+  /** True if a group's only voter gets a lease even while leases are off (see `SOLE_VOTER_LEASE_MS`). */
   readonly leasesSoleVoter: boolean;
   readonly send: (node: number, message: LeaseMessage) => void;
 }

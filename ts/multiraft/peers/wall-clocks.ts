@@ -1,3 +1,4 @@
+// Bounds the current Unix time by the wall clocks of several nodes, so that one wrong clock cannot expire keys early.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
