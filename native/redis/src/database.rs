@@ -126,7 +126,7 @@ impl DatabaseView<'_> {
     }
 }
 
-// A default method would bypass `stored`.
+// Every method must be forwarded: the trait's default would ignore an override in `stored`.
 #[deny(clippy::missing_trait_methods)]
 impl KeyAccess for DatabaseView<'_> {
     fn on_flush(&mut self) {

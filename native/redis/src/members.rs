@@ -22,7 +22,8 @@ const HASH_BYTES: usize = 4;
 const HASHED: [u8; 1] = [1];
 /// A scan returns its cursor after this many bytes, whatever its COUNT.
 const SCAN_BYTES_MAX: usize = 1024 * 1024;
-/// To stay below this size, and thus within a reply, a scan stops even between equal hashes.
+/// A scan normally returns all members with the same hash together. At this size it stops among
+/// them, so that its reply stays within the size limit.
 const COLLIDING_BYTES_MAX: usize = 5 * SCAN_BYTES_MAX / 2;
 /// The cost of hashing and sorting one member.
 const SORT_COST: usize = 128;
@@ -215,7 +216,8 @@ impl<'k> Members<'k> {
             } else {
                 length - wanted + index
             };
-            // Unlike a remainder, this stays on the same page if the length changes before a retry.
+            // Scale the random number instead of taking a remainder. If the length changes slightly
+            // before a cross-shard retry, the rank then usually stays on a page that was requested.
             let mut rank =
                 ((u128::from(mix(request.keys.random_seed())) * (last as u128 + 1)) >> 64) as usize;
             if count > 0 && !chosen.insert(rank) {

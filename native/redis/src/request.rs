@@ -160,12 +160,12 @@ pub(super) fn value_or_null(entry: Option<Entry>) -> Reply {
 }
 
 impl Request<'_> {
-    /// Returns a token for WATCH, which changes whenever the key's value is written or its expiry
+    /// Returns the key's WATCH stamp, which changes whenever its value is written or its expiry
     /// time changes.
     pub fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
         let entry = self.keys.get(key)?;
         // Expiry times are relative to a shard's own clock. Convert to the clock of the key's
-        // shard, so that the token is the same even if another shard executes the request, as in a
+        // shard, so that the stamp is the same even if another shard executes the request, as in a
         // cross-shard transaction.
         let shard_time = |expires| self.keys.to_shard_time(key, expires);
         let revision_and_expiry = entry.map_or([0; 2], |entry| {

@@ -83,7 +83,8 @@ impl<'a> Query<'a> {
     fn run(mut self, request: &mut Request<'_>, key: &[u8]) -> RedisResult {
         let value_type = request.keys.get(key)?.map(|entry| entry.value_type);
         if self.keeps_order && value_type == Some(ValueType::Set) {
-            // A set has no order to keep. Redis uses this one in scripts and with STORE.
+            // A set has no order to keep, so sort it by bytes, as Redis does in scripts and with
+            // STORE.
             (self.keeps_order, self.is_alphabetic, self.weight_pattern) = (false, true, None);
         }
         let mut elements = self.read(request, key, value_type)?;
@@ -138,7 +139,8 @@ impl<'a> Query<'a> {
 
     /// Sorts by weight and then by element, and applies LIMIT.
     fn sort(&self, request: &mut Request<'_>, elements: Vec<Vec<u8>>) -> RedisResult<Vec<Vec<u8>>> {
-        // The actual number of comparisons depends on the standard library, so it is not charged.
+        // Charge an estimate per element. The actual number of comparisons depends on the standard
+        // library, and so could differ between replicas.
         let comparisons = (elements.len() + 1).ilog2() as usize;
         let mut weighted = Vec::new();
         for element in elements {

@@ -135,8 +135,9 @@ impl By {
     }
 }
 
-/// The limits of a range. Scores and members are two upper bounds: that of the members before the
-/// range, and that of the range itself.
+/// The limits of a range. For scores and members, both limits are stored as upper bounds, so that
+/// counting the members within each gives the range's start and end rank. An inclusive minimum thus
+/// becomes `Excluded`, and an exclusive one `Included`.
 enum Limits<'a> {
     Ranks(i64, i64),
     Scores([Bound<f64>; 2]),

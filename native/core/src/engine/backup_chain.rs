@@ -88,6 +88,7 @@ impl BackupChain<'_> {
     }
 }
 
+/// Returns true if the first row is that of an incremental backup. Rewinds `shard` afterwards.
 pub(super) fn is_incremental(shard: &mut Reader) -> Result<bool, EngineError> {
     // The header, and then the first chunk or the trailer.
     shard.verify_next(&mut |_| true)?;

@@ -23,7 +23,8 @@ use crate::command::{BatchView, batches, kind, parse_batch};
 use crate::record::{self, KIND_COMMANDS, RecordView};
 use crate::store::{KeyedHasher, ReadCondition};
 
-/// With 100 unapplied keys, about one other key in 400 appears to be pending.
+/// The size of `Lease::slots`. With unapplied writes to 100 keys, hash collisions make about one
+/// other key in 400 appear to have one too.
 const SLOT_COUNT: usize = 4096;
 
 pub(crate) struct Leases {
@@ -40,7 +41,8 @@ struct Lease {
     log_time_horizon: AtomicU64,
     /// The index of the last entry that may change any key.
     all_keys_index: AtomicU64,
-    /// The index of the last entry that changes a key with this hash. Each key has two slots.
+    /// For each hash, the index of the last entry that changes a key with that hash. As in a Bloom
+    /// filter, a write raises two slots, and a read uses the lower of the two.
     slots: Box<[AtomicU64]>,
     was_read: AtomicBool,
 }

@@ -4,7 +4,9 @@
 //! ```text
 //! | next page u64 | bytes in pages u64 | 2 × (items u32 | root length u16 | root) | metadata
 //! ```
-//! Numbers are little-endian. A small collection is *inline*: both roots are leaves.
+//! Numbers are little-endian. A small collection is *inline*: both roots are leaves. In a larger
+//! one, each node below a root is a numbered row of the store, a *page*. A tree holds *items*, each
+//! with a key and a value. An item's *rank* is its position in its tree, counted from 0.
 //!
 //! SAFETY: a key can be deleted or overwritten without deleting its pages.
 //! Claim:   a collection never reads a page of an earlier collection with the same key.
@@ -32,13 +34,15 @@ const ITEM_COST: usize = 32;
 /// Estimates of the cost for each byte that is removed leaf by leaf, and for each that is rebuilt.
 const REMOVAL_COST_PER_BYTE: usize = 3;
 const REBUILD_COST_PER_BYTE: usize = 8;
-/// A cheaper removal is always done in place.
+/// A removal with a lower estimated cost is done in place, without considering a rebuild.
 const REMOVAL_COST_MIN: usize = 1024 * 1024;
 const REBUILT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Tree {
+    /// The elements of a list, the entries of a stream, or the map of `members.rs`.
     Primary,
+    /// A sorted set's members by score, or a stream's consumer groups. Empty for other types.
     Secondary,
 }
 
@@ -120,8 +124,8 @@ fn parse_header(header: &[u8]) -> Option<([Root; 2], &[u8])> {
     Some(([next_root()?, next_root()?], rest))
 }
 
-/// Frees the pages of a collection that is gone, unless there are many. The shard's leader reclaims
-/// those in the background.
+/// Frees the pages of a collection that is gone. If there are many, it leaves them to the shard's
+/// leader, which reclaims them in the background.
 fn free_pages(request: &mut Request<'_>, key: &[u8], next_page: u64) -> RedisResult<()> {
     match next_page <= PAGES_FREED_AT_ONCE_MAX {
         true => (0..next_page).try_for_each(|page| request.keys.delete_page(key, page)),
@@ -408,6 +412,7 @@ impl<'k> Collection<'k> {
         mut ranks: Range<usize>,
     ) -> RedisResult<()> {
         ranks.end = ranks.end.min(self.len(tree));
+        // If the other tree is only a root, all pages belong to this tree.
         let has_all_pages = self.roots[1 - tree as usize].is_leaf();
         if !ranks.is_empty() && ranks.len() == self.len(tree) && has_all_pages {
             (self.roots[tree as usize], self.has_changed) = (Root::default(), true);
@@ -528,7 +533,7 @@ impl<'k> Collection<'k> {
         Ok(self.find(request, tree, key)?.1)
     }
 
-    /// Returns the previous value.
+    /// Inserts or replaces the item with `key`, and returns its previous value.
     pub fn put(
         &mut self,
         request: &mut Request<'_>,

@@ -103,7 +103,8 @@ pub(super) fn merge(mut left: Vec<u8>, separator: &[u8], right: &[u8]) -> Vec<u8
     left
 }
 
-/// Where in its tree an item was added. A tree that grows at one end keeps its nodes full.
+/// Where in its tree an item was added. After an insertion at the front or back, a node is split at
+/// that end instead of in the middle, so that repeated pushes leave full nodes behind.
 #[derive(Clone, Copy)]
 pub(super) enum Growth {
     Front,

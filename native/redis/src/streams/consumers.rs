@@ -11,7 +11,7 @@ use crate::{Event, RedisError, RedisResult, Reply, Request, command_error};
 /// XAUTOCLAIM examines at most this many pending entries for each one that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
-/// `context` ends the error message.
+/// Opens a consumer group, or fails with NOGROUP. `context` is appended to that error's message.
 pub(super) fn open_existing<'k>(
     request: &mut Request<'_>,
     key: &'k [u8],
@@ -230,7 +230,8 @@ impl<'a> Claim<'a> {
         id: Id,
     ) -> RedisResult<()> {
         let fields = group.stream.fields(request, id)?;
-        // Examining an entry is limited only by the budget, which is much larger than a reply.
+        // An entry that is only examined counts a sixteenth of its size. It takes no space in the
+        // reply, but uses the cost budget, which is much larger.
         self.bytes += fields.as_ref().map_or(0, Vec::len) / 16 + group.pending_bytes(self.consumer);
         let Some(fields) = fields else {
             self.deleted.push(id_reply(id));

@@ -8,7 +8,8 @@ use crate::arguments::{SYNTAX_ERROR, at_least, integer, lowercase_name, wrong_ar
 use crate::collection::Direction;
 use crate::{Event, RedisResult, Reply, Request, command_error};
 
-/// Approximate trimming waits until the excess is more than this, or a sixteenth of the stream.
+/// Approximate trimming starts once the excess is more than this many entries or a sixteenth of the
+/// stream, whichever is less.
 const TOLERATED_ENTRIES_MAX: usize = 100;
 /// Limits on one approximate trim, so that XADD does not fail because a threshold was lowered.
 const TRIMMED_ENTRIES_DEFAULT: usize = 10_000;

@@ -108,7 +108,7 @@ impl<'k> Group<'k> {
         })
     }
 
-    /// Creates the group if it does not exist.
+    /// Writes the group and its stream, and creates them if they do not exist.
     pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
         let value = [
             &self.last_delivered.to_be_bytes()[..],
@@ -148,7 +148,8 @@ impl<'k> Group<'k> {
         key
     }
 
-    /// Returns the number of entries up to `id` that were ever added, if deletions leave no doubt.
+    /// Returns the number of entries up to `id` that were ever added, or `None` if the stream's
+    /// counters do not determine it. `first_id` is that of the stream's first entry.
     fn position_of(&self, id: Id, first_id: Id) -> Option<i64> {
         let stream = &self.stream;
         if stream.entries_added == 0

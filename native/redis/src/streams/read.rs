@@ -15,6 +15,7 @@ struct Read<'a> {
     /// The names of the group and the consumer.
     group: Option<[&'a [u8]; 2]>,
     needs_acknowledgement: bool,
+    /// What the entries so far, of all streams, count towards `DELIVERED_BYTES_MAX`.
     new_bytes: usize,
 }
 

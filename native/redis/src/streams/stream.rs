@@ -11,7 +11,7 @@ pub(super) const ENTRIES: Tree = Tree::Primary;
 const FIELD_COST: usize = 32;
 
 /// The limit on the entries that one command delivers. A client that is far behind gets them in
-/// several replies, as with COUNT, instead of exceeding the limits of a request forever.
+/// several replies, as with COUNT. Otherwise each of its reads would exceed a limit and fail.
 pub(super) const DELIVERED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Returns what an entry counts towards `DELIVERED_BYTES_MAX`.
@@ -134,7 +134,7 @@ impl<'k> Stream<'k> {
         }
     }
 
-    /// Creates the stream if it does not exist.
+    /// Writes the stream's header, which creates the stream if it does not exist.
     pub fn save(mut self, request: &mut Request<'_>, event: Event) -> RedisResult<()> {
         let ids = [self.last_id, self.max_deleted_id].map(Id::to_be_bytes);
         self.collection.metadata = [ids.as_flattened(), &self.entries_added.to_be_bytes()].concat();

@@ -23,6 +23,7 @@ use crate::store::db::keys::{PREFIX_BYTES, page_prefix, push_page_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::keyed_hash::ProcessHasher;
 
+/// The estimated memory of a buffered page, without its contents and its two copies of the key.
 const SLOT_OVERHEAD_BYTES: usize = 192;
 
 /// Identifies a page in the buffer, until the apply batch is closed.
@@ -55,6 +56,7 @@ struct RecordedEdit {
     previous: Previous,
 }
 
+/// What an edit has replaced, so that it can be undone.
 enum Previous {
     Page(Option<Vec<u8>>),
     /// The bytes that began at `offset`, as a position in `PageBuffer::edit_bytes`.
@@ -76,8 +78,9 @@ pub(in crate::store) struct PageEdit<'e> {
 #[derive(Default)]
 pub(in crate::store) struct PageBuffer {
     pages: Vec<BufferedPage>,
-    /// The keys of the pages' collections, and the most recently used one.
+    /// The interned keys of the pages' collections.
     keys: HashSet<Arc<[u8]>, ProcessHasher>,
+    /// The most recently used of `keys`, which saves a lookup.
     last_key: Option<Arc<[u8]>>,
     slots: HashMap<PageId, PageSlot, ProcessHasher>,
     /// The number of pages that the buffer had before the open apply batch.
@@ -95,7 +98,7 @@ pub(in crate::store) struct PageBuffer {
 }
 
 impl PageBuffer {
-    /// Returns the slot of a page, which it does not read.
+    /// Returns the slot of a page, and creates it if necessary. The page is not read until `load`.
     pub fn slot(&mut self, keyspace: u32, key: &[u8], number: u64) -> PageSlot {
         self.last_key.take_if(|last| **last != *key);
         let key = self.last_key.get_or_insert_with(|| {
@@ -215,8 +218,9 @@ impl PageBuffer {
         }
     }
 
-    /// Estimates the memory of the open apply batch, from two counters that overlap. The result is
-    /// zero only if the batch has neither added nor edited a page.
+    /// Estimates the memory of the open apply batch. `added_bytes` and `edited_bytes` may count the
+    /// same pages, so only the larger is used. The result is zero only if the batch has neither
+    /// added nor edited a page.
     pub fn memory_bytes(&self) -> usize {
         self.added_bytes.max(self.edited_bytes)
             + self.edit_bytes.len()
@@ -263,6 +267,8 @@ impl PageBuffer {
         self.old_page_count = self.pages.len();
     }
 
+    /// Updates the page's part of `cached_bytes`, or drops the page if it is absent or was never
+    /// read.
     fn count_or_remove(&mut self, index: usize) {
         let page = &mut self.pages[index];
         let Some(bytes) = page.bytes.as_mut().filter(|bytes| !bytes.is_empty()) else {
@@ -274,7 +280,8 @@ impl PageBuffer {
             self.cached_bytes + size - std::mem::replace(&mut page.counted_bytes, size);
     }
 
-    /// Evicts about `bytes`, by the clock algorithm. Does nothing if the open apply batch uses memory.
+    /// Evicts about `bytes`, by the clock algorithm. Does nothing once the open apply batch has
+    /// added or edited a page, because eviction would invalidate its `PageSlot`s.
     pub fn evict(&mut self, bytes: usize) {
         if self.memory_bytes() > 0 {
             return;
@@ -321,7 +328,7 @@ fn append(buffer: &mut Vec<u8>, bytes: &[u8]) -> Range<usize> {
     buffer.len() - bytes.len()..buffer.len()
 }
 
-/// Like `Vec::splice`, which would copy byte by byte.
+/// Replaces `range` with `bytes`. It is faster than `Vec::splice`, which copies byte by byte.
 pub(in crate::store) fn splice(page: &mut Vec<u8>, range: Range<usize>, bytes: &[u8]) {
     let (old_length, end) = (page.len(), range.start + bytes.len());
     if end != range.end {

@@ -1,5 +1,8 @@
 //! Decodes the value of a `redis` command: a list of the two ACL scopes and the preamble, if the
 //! flags announce them, and then the Redis commands (see `proto/command.fbs`).
+//!
+//! The ACL scopes are the readable and the writable key prefixes. The *preamble* is a list of the
+//! run id and the sources of the scripts that the shard should store.
 
 pub(super) use crate::bytes::list_items;
 use crate::command::{Command, flag};

@@ -54,13 +54,15 @@ pub(super) struct DiscountedScripts {
 pub(super) struct CalledScripts {
     pub by_digest: BTreeMap<ScriptDigest, Rc<StoredScript>>,
     /// The cost of the discounted scripts that this thread has to compile. It differs between
-    /// replicas.
+    /// replicas, so it counts only towards the thread's `CallLimits`, never towards the cost
+    /// budget.
     pub uncached_cost: usize,
 }
 
 pub(super) struct ScriptStore<'s> {
     pub rows: &'s mut Overlay,
     pub group_keyspace: u32,
+    /// Shared by the requests of one record (Raft log entry).
     pub discounted: &'s mut DiscountedScripts,
 }
 
@@ -73,7 +75,8 @@ impl ScriptStore<'_> {
         request: &Command<'_>,
     ) -> Result<Option<CalledScripts>, StoreError> {
         let mut called = CalledScripts::default();
-        // Storing a script pays for its first call.
+        // For each script that this request stores: its loading cost, and whether its next call is
+        // the first. That call is free, because storing the script has paid for compiling it.
         let mut paid = BTreeMap::new();
         for source in script_sources(request) {
             if data.budget.rejection().is_some() {
@@ -147,7 +150,8 @@ impl ScriptStore<'_> {
         Ok((script, cost))
     }
 
-    /// Lists a script, and evicts as many others as necessary. Returns false if it was listed.
+    /// Adds a script to the *directory* (the row "sd"), and evicts the oldest scripts to make room.
+    /// Returns false if the directory already had it.
     fn add_to_directory(
         &mut self,
         data: &mut StagedData<'_>,

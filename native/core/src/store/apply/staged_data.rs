@@ -70,7 +70,7 @@ pub(in crate::store) struct StagedData<'a> {
     pub stored: StoredRows<'a>,
     pub budget: &'a mut CostBudget,
     pub key_range: &'a KeyRange,
-    /// The numeric prefix of the shard's data and timer rows in RocksDB.
+    /// The numeric prefix of the shard's data, timer and page rows in RocksDB.
     pub keyspace: u32,
     /// The time at the record, which decides expiry.
     pub clock: ExpiryClock,
@@ -111,7 +111,7 @@ impl<'a> StagedData<'a> {
     }
 
     /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
-    /// from RocksDB. `prefix` selects the Raft group's data rows or timer rows.
+    /// from RocksDB. `prefix` selects the Raft group's data, timer or internal rows.
     pub fn fetch(
         &mut self,
         overlay_position: Option<usize>,

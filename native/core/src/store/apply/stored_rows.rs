@@ -12,6 +12,7 @@ pub(in crate::store) struct StoredRows<'a> {
     /// `None` while the previous apply batch is closed but not yet written. Its writes are then
     /// neither in the overlay nor in RocksDB.
     database: Option<&'a Database>,
+    /// True if this thread must not wait for the disk, so that it can read only cached rows.
     no_slowdown: bool,
 }
 

@@ -10,7 +10,8 @@ use crate::store::db::keys::{
 use crate::store::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, change};
 
-/// No row of the store has this kind.
+/// The first byte of each key in an incremental backup. No row of the store has this kind, so it
+/// tells an incremental backup from a full one.
 pub const KIND_INCREMENT: u8 = 5;
 
 pub(super) mod row_type {

@@ -1,5 +1,5 @@
-//! The header of a stored value, which holds its revision and expiry time. `keys.rs` shows the
-//! layout.
+//! The header of a stored value, which holds its type, revision and expiry time. `keys.rs` shows
+//! the layout.
 
 use eraft_redis::ValueType;
 

@@ -22,8 +22,9 @@ const WORDS_MAX: usize = 8;
 const COST_MAX: usize = 16 * 1024 * 1024;
 const PAGE_COST: usize = 256;
 const REPLY_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// The Unix time that a query sees. It is fixed, so that an idle time shows the exact time of its
-/// event. `ts/client/collections/query.ts` has the same number.
+/// The Unix time that a query sees. XPENDING reports only how long an entry has been idle. With a
+/// fixed time, the client can subtract that to get the exact time of the delivery.
+/// `ts/client/collections/query.ts` has the same number.
 const QUERY_TIME_MS: i64 = 1 << 48;
 
 const TOO_LARGE: &str = "TOOLARGE the elements do not fit into one reply; request fewer";

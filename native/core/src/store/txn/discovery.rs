@@ -1,8 +1,8 @@
 //! Finds out what a Redis request needs from other shards. A key is *missing* if the request did
 //! not declare it and it is locked or in another shard. A page is missing if the read set lacks it.
-//! Either rolls the request back, but it first runs on, with missing keys taken as absent, so that
-//! one execution discovers as much as possible. `ts/client/redis/discovery.ts` builds the next
-//! request from the *report*, a series of entries:
+//! In both cases the request is rolled back. Before that, it continues as if missing keys did not
+//! exist, so that one execution discovers as much as possible. `ts/client/redis/discovery.ts`
+//! builds the next request from the *report*, a series of entries:
 //!
 //! ```text
 //! | was missing u8 | key length u16 | hint length u32 | key | page hint |

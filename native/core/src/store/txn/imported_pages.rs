@@ -82,9 +82,11 @@ impl KeyPages {
         (page.bytes.len() <= PAGE_BYTES_MAX).then_some(())
     }
 
-    /// Returns the hint for the next execution, or `None` if the `previous` one was sufficient. It
-    /// names the pages used so far, so that the next execution gets further. It also asks for the
-    /// descendants and siblings of the missing ones, in an amount that grows geometrically in a scan.
+    /// Returns the page hint for the next execution, or `None` if the `previous` one was
+    /// sufficient. The hint names the pages used so far, so that the next execution gets further.
+    /// It also asks for the descendants and siblings of the missing pages, about four times as many
+    /// bytes as this execution has read. A command that reads a whole collection thus needs few
+    /// executions.
     pub(super) fn next_hint(&self, previous: &[u8]) -> Option<Vec<u8>> {
         if self.missing.is_empty() {
             return None;

@@ -17,13 +17,14 @@ pub(super) mod walk {
     /// The subtree of `page`, depth first from its first or last leaf, until it has `leaf_bytes`.
     pub const FORWARD: u8 = 1;
     pub const BACKWARD: u8 = 2;
-    /// `FORWARD` and `BACKWARD` from each root. `page` counts the executions that lacked pages.
+    /// Both ends of each tree: `FORWARD` and `BACKWARD` from each root. The field `page` is not a
+    /// page number here, but the number of executions that have lacked pages.
     pub const EDGES: u8 = 3;
     /// `FORWARD` from each root, if the collection has at most `leaf_bytes` in pages.
     pub const WHOLE: u8 = 4;
     /// A subtree in which the preceding walk continues, if it has bytes left.
     pub const NEXT: u8 = 5;
-    /// A page that an earlier payload of the read set has.
+    /// Only in a fetch: a page that an earlier payload has delivered, and that is not sent again.
     pub const SENT: u8 = 6;
 }
 
@@ -61,7 +62,8 @@ pub fn decode_walks(hint: &[u8]) -> impl Iterator<Item = Walk> {
 }
 
 /// Returns the walks that name no page, and so stay useful while other clients change the
-/// collection. They grow with the `failures` so far, and with the bytes that the last one read.
+/// collection. They grow with `failures`, the number of executions that have lacked pages, and with
+/// `read_bytes`, the size of the pages that the last execution has read.
 pub(super) fn general_walks(failures: u64, read_bytes: usize) -> [Walk; 2] {
     let failures = failures.min(256);
     // At first about two leaves, because a pop may merge the outermost leaf with its sibling.

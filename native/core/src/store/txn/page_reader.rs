@@ -15,7 +15,8 @@ use crate::store::apply::staged_data::StagedData;
 const VISIT_COST: usize = 256;
 /// The limit on pending walks plus sent pages, so that a fetch request fits into a command.
 const STATE_WALKS_MAX: usize = 3 * HINT_WALKS_MAX;
-/// A whole collection replaces all other walks, so it must fit into the coordinator's read set.
+/// The largest collection that `walk::WHOLE` sends. That walk replaces all others, so all of its
+/// pages must fit into the coordinator's read set.
 const WHOLE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 pub(super) struct PageReader<'k> {
@@ -45,7 +46,7 @@ impl<'k> PageReader<'k> {
                     pending = from_roots(walk::FORWARD).collect();
                     break;
                 }
-                // A row with a higher number is garbage.
+                // A page from `next_page` on is left over from an earlier collection.
                 walk::SINGLE..=walk::BACKWARD if hinted.page < next_page(header) => {
                     pending.push(hinted)
                 }
