@@ -9,8 +9,9 @@ import { createCommand } from '../../ts/client/options.js';
 import { PUT_ALL_WINDOW } from '../../ts/client/put-all.js';
 import { WriteBacklog, WriteQueue } from '../../ts/client/writes/batch-queue.js';
 import type { WriteCall } from '../../ts/client/writes/call.js';
+import { DependencyQueue } from '../../ts/client/writes/dependency-queue.js';
 import { COMMAND, decodeCommands } from '../../ts/proto/command-batch.js';
-import { frameBody, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import { createFixture, createFixtureFor, TEST_LIMITS, type Tracked, track } from './fake-transport.js';
 import { errorSummary } from './outcome-helpers.js';
@@ -98,6 +99,24 @@ test('the time for which the caller blocks the event loop does not count against
   await clock.advance(6_000);
   await serve(1);
   assert.equal(put.state, 'fulfilled');
+});
+
+test('the time that the client spends on the writes of a shard that has split does not count against them', async (t) => {
+  const { kv, model, transport, clock } = await slowCluster();
+  transport.actionFor = (frame) => (readFrameHeader(frame).kind === FRAME.shards ? 'hold' : 'respond');
+  model.split('t');
+  const now = clock.now.bind(clock);
+  const slowPass = t.mock.method(DependencyQueue.prototype, 'recordWaiting', () => {
+    clock.now = () => now() + 6_000;
+  });
+  const put = track(kv.put('z', ''));
+  await clock.runUntilIdle();
+  slowPass.mock.restore();
+  clock.now = now;
+  await clock.advance(6_000);
+  assert.equal(put.state, 'pending');
+  await clock.advance(6_000);
+  assert.equal(put.state, 'rejected');
 });
 
 test('close() waits for a queue that advances, unless it is given a timeout', async () => {

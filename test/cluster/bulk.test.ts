@@ -1,11 +1,14 @@
-// Starts far more calls at once than can be in flight, with default options, on a real store and a real cluster.
+// Starts far more calls at once than can be in flight, on a real store and a real cluster.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type KeyValue, Store } from '../../ts/index.js';
 import { withTempDir } from '../support/directories.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 
-const CALLS = process.env.ERAFT_SOAK === '1' ? 1_000_000 : 300_000;
+const IS_SOAK = process.env.ERAFT_SOAK === '1';
+/** A busy machine can stall for the whole default timeout. test/client/bulk.test.ts checks timeouts in virtual time. */
+const OPTIONS = IS_SOAK ? {} : { timeoutMs: 60_000 };
+const CALLS = IS_SOAK ? 1_000_000 : 300_000;
 const KEYS = 20_000;
 
 async function loadAndVerify(store: KeyValue): Promise<void> {
@@ -24,7 +27,7 @@ async function loadAndVerify(store: KeyValue): Promise<void> {
 
 test('a store completes all puts and gets of one Promise.all', () =>
   withTempDir(async (dir) => {
-    await using store = await Store.open({ dir });
+    await using store = await Store.open({ dir, ...OPTIONS });
     await loadAndVerify(store);
   }));
 
@@ -33,5 +36,5 @@ test('a client that does not know the shards yet completes all puts and gets of 
   t.after(() => cluster.stop());
   const admin = await cluster.client(cluster.endpoints, { timeoutMs: 60_000 });
   for (const key of ['15', '3', '7']) await admin.cluster.split(key);
-  await loadAndVerify(await cluster.client());
+  await loadAndVerify(await cluster.client(cluster.endpoints, OPTIONS));
 });

@@ -113,12 +113,13 @@ export class WriteRouter {
   }
 
   #releaseWaiting(): void {
-    const { waitingCount } = this.#dependencies;
+    const { waitingCount, isOutdated } = this.#dependencies;
     if (waitingCount === 0) this.#dependencies.release(this.#tryRouteWaiting);
     else
       this.#pending.restartAfterLongReroute(() => {
         this.#dependencies.release(this.#tryRouteWaiting);
-        return this.#dependencies.waitingCount < waitingCount;
+        // The pass that follows the return of writes is part of their rerouting, even if all of them must still wait.
+        return isOutdated || this.#dependencies.waitingCount < waitingCount;
       });
   }
 
