@@ -82,7 +82,15 @@ export async function outdatedLoaderFiles() {
   return Object.entries(files).filter(([path, text]) => readIfExists(join(ROOT, path)) !== text);
 }
 
+/** The npm packages that the bundles below contain. Each bundle and the release's notices carry their licences. */
+export const INLINED_PACKAGES = {
+  tuples: ['fdb-tuple'],
+  s3: ['@aws-sdk/client-s3', '@smithy/core'],
+  console: ['preact', 'uplot'],
+};
+
 const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
+const licenceFooter = (names) => ({ js: `/*\n${names.map(licence).join('\n\n')}*/` });
 
 /** Replaces tsc's output for ts/client/tuple-layer.ts, which explains why. */
 async function bundleTupleLayer() {
@@ -95,7 +103,7 @@ async function bundleTupleLayer() {
     format: 'esm',
     // `assert` is the only module that the library requires.
     banner: { js: "import nodeAssert from 'node:assert';\nconst require = () => nodeAssert;" },
-    footer: { js: `/*\n${licence('fdb-tuple')}*/` },
+    footer: licenceFooter(INLINED_PACKAGES.tuples),
     write: false,
   });
   writeIfChanged(join(BUILD, 'ts/client/tuple-layer.js'), outputFiles[0].text);
@@ -111,7 +119,7 @@ async function bundleS3Sdk() {
     platform: 'node',
     format: 'esm',
     mainFields: ['module', 'main'],
-    footer: { js: `/*\n${['@aws-sdk/client-s3', '@smithy/core'].map(licence).join('\n\n')}*/` },
+    footer: licenceFooter(INLINED_PACKAGES.s3),
     write: false,
   });
   writeIfChanged(join(BUILD, 'ts/backup/s3-sdk.js'), outputFiles[0].text);
@@ -129,7 +137,7 @@ async function bundleConsole() {
     minify: true,
     format: 'esm',
     target: 'es2022',
-    footer: { js: `/*\n${['preact', 'uplot'].map(licence).join('\n\n')}*/` },
+    footer: licenceFooter(INLINED_PACKAGES.console),
     logLevel: 'silent',
   });
 }
@@ -156,6 +164,10 @@ export async function build({ forTests = false } = {}) {
   await configureCargo();
   await buildAddon();
   if (!forTests) for (const [path, text] of await outdatedLoaderFiles()) writeFileSync(join(ROOT, path), text);
+  await buildJavaScript();
+}
+
+async function buildJavaScript() {
   await runPackage('tsc', ['-p', '.'], { show: true });
   removeOrphanedOutput();
   await bundleTupleLayer();
@@ -164,6 +176,9 @@ export async function build({ forTests = false } = {}) {
 }
 
 await runAsScript(import.meta, async (args) => {
-  const { values } = parseArgs({ args, options: { 'packages-only': { type: 'boolean' } } });
-  await (values['packages-only'] ? installPackages() : build());
+  const options = { 'packages-only': { type: 'boolean' }, 'without-addon': { type: 'boolean' } };
+  const { values } = parseArgs({ args, options });
+  if (values['packages-only']) await installPackages();
+  else if (values['without-addon']) await installPackages().then(buildJavaScript);
+  else await build();
 });

@@ -109,6 +109,7 @@ const REQUIREMENTS = {
   'console/bench-report': ['Chromium'],
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
+  'package/server': ['Linux', 'git'],
   'redis/python-queues': ['eraft-python'],
   'redis/differential': ['redis-server'],
   'redis/packages': ['redis-cli'],

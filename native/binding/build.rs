@@ -16,7 +16,8 @@ fn main() {
     napi_build::setup();
     if std::env::var("CARGO_CFG_TARGET_OS").as_deref() == Ok("linux") {
         for call in WRAPPED_CALLS {
-            println!("cargo:rustc-link-arg-cdylib=-Wl,--wrap={call}");
+            // Zig, which links the release builds, accepts only this spelling of `--wrap`.
+            println!("cargo:rustc-link-arg-cdylib=-Wl,-wrap,{call}");
         }
     }
 }

@@ -73,6 +73,12 @@ export function runPackage(name, args, options) {
   return run(join(ROOT, 'node_modules/.bin', name), args, options);
 }
 
+/** Returns the crates of Cargo.lock, as `cargo metadata` describes them. Cargo downloads those that it lacks. */
+export async function cargoPackages() {
+  const output = await run('cargo', ['metadata', '--format-version', '1', '--locked']);
+  return JSON.parse(/^\{".*/m.exec(output)[0]).packages;
+}
+
 /** Whether a shell command exits with code 0. */
 export function succeeds(command) {
   return spawnSync('sh', ['-c', command], { cwd: ROOT, stdio: 'ignore' }).status === 0;

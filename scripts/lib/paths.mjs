@@ -1,4 +1,5 @@
 // The directories of the clone, of its build output, and of the cache that all clones of a user share.
+import { mkdtempSync, rmSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -19,4 +20,11 @@ export const LIBRARY = `release/liberaft_binding.${IS_LINUX ? 'so' : 'dylib'}`;
 /** Returns the path of the JavaScript that tsc makes of a TypeScript file. Both are relative to the clone. */
 export function compiledPath(source) {
   return join('build', source.replace(/\.ts$/, '.js'));
+}
+
+/** Creates a directory in the build directory, which is removed when the process exits. */
+export function createTempDir() {
+  const dir = mkdtempSync(join(BUILD, '.temp-'));
+  process.on('exit', () => rmSync(dir, { recursive: true, force: true }));
+  return dir;
 }

@@ -7,12 +7,20 @@ import { createHash } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { availableParallelism, freemem } from 'node:os';
 import { dirname, join } from 'node:path';
-import { Failure, forEachConcurrently, run } from './commands.mjs';
+import { cargoPackages, Failure, forEachConcurrently, run } from './commands.mjs';
 import { CACHE, ROOT } from './paths.mjs';
 
 /** Bytes of source in one compilation unit. Each unit spends 5 s on the headers, and needs up to `UNIT_MEMORY`. */
 const UNIT_BYTES = 750_000;
 const UNIT_MEMORY = 1.7 * 1024 ** 3;
+
+/** The compiler of this machine. The toolchains of a release have the same fields, and a `name` for the cache. */
+const HOST_TOOLCHAIN = {
+  os: process.platform,
+  arch: process.arch,
+  compiler: [process.env.CXX || 'c++'],
+  archiver: ['ar'],
+};
 
 /**
  * The optimization level for each kind of file. The first entry that matches applies.
@@ -36,10 +44,10 @@ const KINDS = [
 ];
 
 /** The flags of the crate's build script for Linux and macOS, with warnings turned off. */
-function flags({ rocksdb, lz4, zstd }) {
+function flags({ os, arch }, { rocksdb, lz4, zstd }) {
   const platform =
-    process.platform === 'darwin'
-      ? ['OS_MACOSX']
+    os === 'darwin'
+      ? ['OS_MACOSX', 'HAVE_FULLFSYNC'] // a plain fsync on macOS does not flush the drive's cache
       : [
           'OS_LINUX',
           'ROCKSDB_SCHED_GETCPU_PRESENT',
@@ -64,7 +72,7 @@ function flags({ rocksdb, lz4, zstd }) {
     '-fdata-sections',
     '-fPIC',
     '-std=c++20',
-    ...(process.arch === 'x64' ? ['-msse2'] : []),
+    ...(arch === 'x64' ? ['-msse2'] : []),
     '-w',
     '-include',
     'cstdint',
@@ -75,9 +83,8 @@ function flags({ rocksdb, lz4, zstd }) {
 
 /** Where cargo keeps the sources of RocksDB and of the compression libraries that it uses. */
 async function sourceDirectories() {
-  const args = ['metadata', '--format-version', '1', '--locked'];
-  const metadata = JSON.parse(/^\{".*/m.exec(await run('cargo', args))[0]);
-  const crateDir = (name) => dirname(metadata.packages.find((each) => each.name === name).manifest_path);
+  const crates = await cargoPackages();
+  const crateDir = (name) => dirname(crates.find((each) => each.name === name).manifest_path);
   return {
     rocksdb: crateDir('librocksdb-sys'),
     lz4: join(crateDir('lz4-sys'), 'liblz4/lib'),
@@ -108,20 +115,29 @@ function planUnits(crate) {
   return units.sort((a, b) => b.bytes - a.bytes);
 }
 
-async function compile(library) {
+async function compile(library, toolchain) {
   const sources = await sourceDirectories();
   const units = planUnits(sources.rocksdb);
   mkdirSync(dirname(library), { recursive: true });
   const cwd = mkdtempSync(join(dirname(library), 'work-')); // another clone may be compiling at the same time
   process.on('exit', () => rmSync(cwd, { recursive: true, force: true }));
   const jobs = Math.max(1, Math.min(availableParallelism(), Math.floor(freemem() / UNIT_MEMORY)));
+  const runTool = ([program, ...args]) => run(program, args, { cwd });
   try {
     await forEachConcurrently(units.entries(), jobs, async ([i, unit]) => {
       process.stderr.write(`   Compiling RocksDB, part ${i + 1} of ${units.length}\n`);
       writeFileSync(join(cwd, `${i}.cc`), unit.files.map((file) => `#include "${file}"\n`).join(''));
-      await run(process.env.CXX || 'c++', [...unit.flags, ...flags(sources), '-c', `${i}.cc`], { cwd });
+      await runTool([
+        ...toolchain.compiler,
+        ...unit.flags,
+        ...flags(toolchain, sources),
+        '-c',
+        `${i}.cc`,
+        '-o',
+        `${i}.o`,
+      ]);
     });
-    await run('ar', ['crs', 'librocksdb.a', ...units.map((_, i) => `${i}.o`)], { cwd });
+    await runTool([...toolchain.archiver, 'crs', 'librocksdb.a', ...units.map((_, i) => `${i}.o`)]);
     renameSync(join(cwd, 'librocksdb.a'), library);
   } catch (error) {
     throw new Failure(
@@ -132,14 +148,17 @@ async function compile(library) {
 }
 
 /** Returns the directory of librocksdb.a for the version in Cargo.lock, after compiling it if the cache lacks it. */
-export async function buildRocksdb() {
+export async function buildRocksdb(toolchain = HOST_TOOLCHAIN) {
   const [, version] = /"librocksdb-sys"\nversion = "(.+)"/.exec(readFileSync(join(ROOT, 'Cargo.lock'), 'utf8'));
-  const recipe = [flags({ rocksdb: '', lz4: '', zstd: '' }), KINDS.map((kind) => [kind.flags, kind.files.source])];
+  const recipe = [
+    flags(toolchain, { rocksdb: '', lz4: '', zstd: '' }),
+    KINDS.map((kind) => [kind.flags, kind.files.source]),
+  ];
   const hash = createHash('sha256').update(JSON.stringify(recipe)).digest('hex').slice(0, 8);
-  const library = join(CACHE, 'rocksdb', `${version}-${hash}`, 'librocksdb.a');
+  const library = join(CACHE, 'rocksdb', `${version}-${hash}`, toolchain.name ?? '', 'librocksdb.a');
   if (!existsSync(library)) {
     process.stderr.write('The first build compiles RocksDB: about 5 minutes on two cores, once per user.\n');
-    await compile(library);
+    await compile(library, toolchain);
   }
   return dirname(library);
 }

@@ -6,7 +6,6 @@ import { cp, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 
 const run = promisify(execFile);
@@ -59,10 +58,9 @@ describe('the installed release packages', () => {
   let tarballs: readonly string[] = [];
 
   before(async () => {
-    const { packAll } = (await import(pathToFileURL(join(ROOT, 'scripts/pack.mjs')).href)) as {
-      packAll(out: string): Promise<string[]>;
-    };
-    tarballs = await packAll(join(workDir, 'packed'));
+    const args = [join(ROOT, 'scripts/release/packages.mjs'), '--out', join(workDir, 'packed')];
+    const env = { ...process.env, GITHUB_SERVER_URL: 'https://github.com', GITHUB_REPOSITORY: 'example/eraft' };
+    tarballs = (await run(process.execPath, args, { env })).stdout.trim().split('\n');
     projectDir = await createProject('release', tarballs);
   });
 
@@ -71,6 +69,15 @@ describe('the installed release packages', () => {
     const file = tarballs.at(-1) ?? '';
     await runTool('publint', ['run', file, '--strict'], workDir);
     await runTool('attw', [file, '--profile', 'esm-only'], workDir);
+  });
+
+  test('have their licences, and the repository that provenance requires', async () => {
+    for (const tarball of tarballs) {
+      const read = async (name: string) => (await run('tar', ['-xzOf', tarball, `package/${name}`])).stdout;
+      assert.equal(JSON.parse(await read('package.json')).repository.url, 'git+https://github.com/example/eraft.git');
+      assert.match(await read('LICENSE'), /^MIT/);
+      assert.match(await read('THIRD-PARTY-NOTICES.txt'), /^RocksDB /m);
+    }
   });
 
   test('work when imported from an ES module', async () => {

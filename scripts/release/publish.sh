@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# usage: publish.sh DIR TAG
+#
+# Publishes the packages in DIR on npm, and all files in DIR as a GitHub release. After a failure it can run again.
+# Without NPM_TOKEN, npm authenticates the workflow as a trusted publisher.
+set -euo pipefail
+
+cd "$1"
+tag=$2
+version=${tag#v}
+[ -e "eraft-$version.tgz" ] || { echo "The tag $tag differs from the version in package.json." >&2 && exit 1; }
+
+dist_tag=latest
+is_prerelease=false
+if [[ $version == *-* ]]; then dist_tag=next is_prerelease=true; fi
+
+registry=$(npm config get registry)
+credentials=()
+[ -z "${NPM_TOKEN:-}" ] || credentials=("npm_config_${registry#*:}:_authToken=$NPM_TOKEN")
+
+# The main package comes last, so that it can never be installed without its addon.
+for file in eraft-{linux,darwin}-*.tgz "eraft-$version.tgz"; do
+  published=$(npm view "${file%-"$version".tgz}@$version" dist.integrity 2>/dev/null || true)
+  # If the published package has other contents, `npm publish` fails.
+  [ "$published" != "sha512-$(openssl dgst -sha512 -binary "$file" | openssl base64 -A)" ] || continue
+  env "${credentials[@]}" npm publish "./$file" --provenance --access public --tag "$dist_tag"
+done
+
+sha256sum eraft-* >SHA256SUMS
+gh release create "$tag" --verify-tag --generate-notes --prerelease="$is_prerelease" eraft-* SHA256SUMS

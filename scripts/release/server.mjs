@@ -1,0 +1,141 @@
+// `npm run pack:server` writes an archive to build/packages that runs `eraft` on a machine without Node:
+//
+//   eraft/bin/eraft   the launcher
+//   eraft/lib         the Node that runs this script, eraft, its addon, its dependencies and uWebSockets.js
+//   eraft/deploy      the systemd unit and the other deployment files
+//
+// A single executable would have to extract its two native libraries at every start, which fails on the read-only and
+// `noexec` file systems of hardened services.
+import { cpSync, existsSync, mkdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs';
+import { join, relative, resolve } from 'node:path';
+import { parseArgs } from 'node:util';
+import { Failure, run, runAsScript } from '../lib/commands.mjs';
+import { createTempDir, ROOT } from '../lib/paths.mjs';
+import { componentOf, NOTICES_FILE, thirdPartyNotices } from './notices.mjs';
+import { withDependencies } from './npm-dependencies.mjs';
+import { addonPath, HOST, MANIFEST, PACKAGES } from './platforms.mjs';
+
+const USAGE = `usage: npm run pack:server -- [options]
+
+  --out DIR   where to write the archive (default: build/packages)
+  --uws DIR   bundle this copy of uWebSockets.js instead of downloading its authors' build, or none with --uws none
+  --release   use the addon of 'npm run release:addon', and fail without the authors' build of uWebSockets.js
+`;
+
+const OPTIONS = {
+  out: { type: 'string', default: PACKAGES },
+  uws: { type: 'string' },
+  release: { type: 'boolean' },
+  help: { type: 'boolean', short: 'h' },
+};
+
+/** Its authors publish uWebSockets.js only on GitHub. Later versions need glibc 2.38, which Debian 12 does not have. */
+const UWS = {
+  repository: 'https://github.com/uNetworking/uWebSockets.js',
+  tag: 'v20.52.0',
+  commit: 'cfc9a40d8132a34881813cec3d5f8e3a185b3ce3',
+};
+const UWS_LIBRARY = `uws_${process.platform}_${process.arch}_${process.versions.modules}.node`;
+const UWS_FILES = ['package.json', 'LICENSE', 'uws.js', 'ESM_wrapper.mjs', UWS_LIBRARY];
+const DOWNLOAD_TIMEOUT_MS = 300_000;
+
+// `exec` lets the server receive the signals of its supervisor. `command -p` works whatever the PATH is.
+const LAUNCHER = `#!/bin/sh
+launcher=$(command -p readlink -f -- "$0") || exit 3
+lib=\${launcher%/*/*}/lib
+exec "$lib/node" "$lib/build/ts/cli/main.js" "$@"
+`;
+
+function copyFiles(from, paths, to) {
+  const filter = (path) => !/\.(map|d\.[cm]?ts)$/.test(path);
+  for (const path of paths) cpSync(join(from, path), join(to, path), { recursive: true, dereference: true, filter });
+}
+
+// Each of the `add` functions fills a part of eraft/lib, and returns the components that need a licence notice.
+
+function addNode(lib) {
+  const node = realpathSync(process.execPath);
+  const advice = 'Run this command with a Node from nodejs.org, nvm or NodeSource';
+  if (
+    Object.entries(process.config.variables).some(([name, value]) => name.startsWith('node_shared') && value === true)
+  )
+    throw new Failure(`${node} needs shared libraries that other machines may lack. ${advice}`);
+  const licence = ['LICENSE', 'share/doc/nodejs/LICENSE'].map((path) => join(node, '../..', path)).find(existsSync);
+  if (licence === undefined) throw new Failure(`${node} was installed without its LICENSE file. ${advice}`);
+  cpSync(node, join(lib, 'node'));
+  return [{ name: `Node.js ${process.versions.node}`, license: 'MIT', notices: [readFileSync(licence, 'utf8')] }];
+}
+
+function addEraft(lib, isRelease) {
+  const { name, version, type, imports, exports, dependencies } = MANIFEST;
+  const packages = withDependencies(Object.keys(dependencies));
+  const ownFiles = ['build/ts', 'native/package.json', 'native/index.js', 'native/require-addon.js'];
+  cpSync(addonPath(HOST, isRelease), join(lib, 'native', HOST.addon));
+  copyFiles(ROOT, [...ownFiles, ...packages.map(({ dir }) => relative(ROOT, dir))], lib);
+  writeFileSync(join(lib, 'package.json'), JSON.stringify({ name, version, type, imports, exports }, null, 2));
+  return packages.map(componentOf);
+}
+
+function addUws(lib, dir) {
+  if (dir === undefined) return [];
+  copyFiles(dir, UWS_FILES, join(lib, 'node_modules/uWebSockets.js'));
+  const { version } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'));
+  return [componentOf({ name: 'uWebSockets.js', version, license: 'Apache-2.0', dir })];
+}
+
+function checkedUws(dir) {
+  const missing = UWS_FILES.find((file) => !existsSync(join(dir, file)));
+  if (missing) throw new Failure(`the uWebSockets.js in ${dir} has no ${missing}, which Node ${process.version} needs`);
+  return dir;
+}
+
+async function downloadUws() {
+  const dir = createTempDir();
+  const options = { env: { GIT_TERMINAL_PROMPT: '0' }, timeout: DOWNLOAD_TIMEOUT_MS };
+  await run('git', ['clone', '--quiet', '--depth=1', `--branch=${UWS.tag}`, UWS.repository, dir], options);
+  const commit = (await run('git', ['rev-parse', 'HEAD'], { cwd: dir })).trim();
+  if (commit !== UWS.commit) throw new Failure(`the tag ${UWS.tag} points to ${commit} instead of ${UWS.commit}`);
+  return checkedUws(dir);
+}
+
+/** Returns the directory of the uWebSockets.js to bundle. The copy that the tests use is never chosen by default. */
+async function findUws({ uws, release }) {
+  if (uws === undefined) return release ? downloadUws() : downloadUws().catch(warnWithoutUws);
+  if (release) throw new Failure("a release bundles only the authors' build of uWebSockets.js. Omit --uws");
+  return uws === 'none' ? undefined : checkedUws(resolve(uws));
+}
+
+function warnWithoutUws(error) {
+  process.stderr.write(
+    `${error.output ?? ''}eraft: cannot get uWebSockets.js from its authors: ${error.message}\n` +
+      'The server will use ws instead. To bundle a copy of uWebSockets.js that you have, pass --uws DIR.\n',
+  );
+}
+
+/** Archives `dir`/eraft. When root extracts it, all users can read the files, and only root can change them. */
+async function createArchive(dir, archive) {
+  await run('chmod', ['-R', 'u=rwX,go=rX', 'eraft'], { cwd: dir });
+  const isGnuTar = (await run('tar', ['--version'])).includes('GNU');
+  const owner = isGnuTar ? ['--owner=0', '--group=0'] : ['--uid=0', '--gid=0'];
+  await run('tar', ['-czf', archive, '--numeric-owner', ...owner, 'eraft'], { cwd: dir });
+}
+
+async function packServer(options) {
+  const uws = await findUws(options);
+  const dir = createTempDir();
+  const [top, lib] = [join(dir, 'eraft'), join(dir, 'eraft/lib')];
+  const components = [...addNode(lib), ...addEraft(lib, options.release), ...addUws(lib, uws)];
+  copyFiles(ROOT, ['LICENSE', 'README.md', 'CHANGELOG.md', 'deploy', 'docs'], top);
+  writeFileSync(join(top, NOTICES_FILE), await thirdPartyNotices(components));
+  mkdirSync(join(top, 'bin'));
+  writeFileSync(join(top, 'bin/eraft'), LAUNCHER, { mode: 0o755 });
+  mkdirSync(options.out, { recursive: true });
+  const archive = resolve(options.out, `eraft-server-${HOST.name}.tar.gz`);
+  await createArchive(dir, archive);
+  return archive;
+}
+
+await runAsScript(import.meta, async (args) => {
+  const { values } = parseArgs({ args, options: OPTIONS });
+  process.stdout.write(values.help ? USAGE : `${await packServer(values)}\n`);
+});
