@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
+import { parseTriple } from '@napi-rs/cli';
+import { parse } from 'yaml';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 
 const WORKFLOWS = listFiles('.github/workflows', ['.yml']);
@@ -21,4 +23,14 @@ test('every npm script that the workflows or CONTRIBUTING.md mention exists', ()
     mentioned.filter((name) => !(name in scripts)),
     [],
   );
+});
+
+test('the release workflow builds and tests every platform of package.json', () => {
+  const { jobs } = parse(readText('.github/workflows/release.yml'));
+  const targets: string[] = JSON.parse(readText('package.json')).napi.targets;
+  for (const job of [jobs.build, jobs['smoke-test']])
+    assert.deepEqual(
+      job.strategy.matrix.include.map(({ platform }: { platform: string }) => platform),
+      targets.map((triple) => parseTriple(triple).platformArchABI),
+    );
 });
