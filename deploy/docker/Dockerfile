@@ -1,17 +1,14 @@
-# The build context is a directory that contains eraft's npm packages for Linux. See docs/how-to/deploy/docker.md.
-# The base image must use glibc, so Alpine does not work.
-ARG BASE=node:22-bookworm-slim
-
-FROM ${BASE} AS install
-COPY *.tgz /tmp/packages/
-RUN npm install --prefix /opt/eraft --ignore-scripts --no-audit --no-fund /tmp/packages/*.tgz
+# The build context is a directory that contains one server archive for Linux. See docs/how-to/deploy/docker.md.
+# The base image needs glibc, libstdc++ and a shell, but no Node.
+ARG BASE=debian:12-slim
 
 FROM ${BASE}
-COPY --from=install /opt/eraft /opt/eraft
-# The last command loads the native addon, so the build fails if the addon is incompatible with this image.
-RUN ln -s /opt/eraft/node_modules/.bin/eraft /usr/local/bin/eraft \
+ADD eraft-server-linux-*.tar.gz /opt/
+# The last command loads the native addon, so the build fails if the archive is incompatible with this image.
+RUN ln -s /opt/eraft/bin/eraft /usr/local/bin/eraft \
+ && useradd --uid 1000 --non-unique --no-create-home eraft \
  && install -d -o 1000 -g 1000 -m 700 /var/lib/eraft \
- && node /opt/eraft/node_modules/eraft/native/index.js
+ && /opt/eraft/lib/node /opt/eraft/lib/native/index.js
 
 # On a non-loopback address, eraft refuses to start without TLS and access control.
 ENV ERAFT_LISTEN=0.0.0.0:2460
@@ -22,7 +19,7 @@ VOLUME /var/lib/eraft
 EXPOSE 2460 2470
 
 # Tries HTTPS, then HTTP. The certificate is not verified: the request stays in the container and carries no secret.
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["node", "-e", "\
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/opt/eraft/lib/node", "-e", "\
   const target = { host: '127.0.0.1', port: 2460, path: '/health', rejectUnauthorized: false }; \
   const exit = (response) => process.exit(response.statusCode === 200 ? 0 : 1); \
   require('https').get(target, exit).on('error', () => require('http').get(target, exit));"]

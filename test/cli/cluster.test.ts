@@ -49,7 +49,7 @@ describe('a local cluster', () => {
     assert.equal(numbersIn(firstLine(supervisor.stdout))[0], 3);
     assertGolden('cluster is running', maskNumbers(firstLine(supervisor.stdout)));
     for (const command of ['put greeting hello', 'get greeting', 'status']) {
-      assert.match(supervisor.output, new RegExp(`npx eraft ${command} --endpoints ${supervisor.endpoints}`));
+      assert.match(supervisor.output, new RegExp(` eraft ${command} --endpoints ${supervisor.endpoints}`));
     }
   });
 

@@ -68,7 +68,7 @@ export class Supervisor {
    * commands.
    */
   ready(): Promise<void> {
-    return this.waitForOutput(/npx eraft status/);
+    return this.waitForOutput(/^ {2}(npx )?eraft status/m);
   }
 
   /** The nodes' client addresses, separated by commas. */

@@ -48,7 +48,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (options) => assertAcceptsOptions('build/test/simulation/command.js', options),
   },
   {
-    pattern: /^npm (?:run )?(start|build|test|pack:all|proto|docs)$/,
+    pattern: /^npm (?:run )?(start|build|test|pack:all|pack:server|proto|docs)$/,
     reason:
       'these scripts rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
     check: assertHasScript,
@@ -56,6 +56,11 @@ export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm (?:run )?(fix|test:rust|test:integration|test:mutants|test(?= -- ))(?: -- .*)?$/,
     reason: 'it changes the source or runs other tests',
+    check: assertHasScript,
+  },
+  {
+    pattern: /^npm run (release:\w+)(?: -- .*)?$/,
+    reason: 'it needs cross-compiled addons or GitHub; test/package packs the addon of this machine',
     check: assertHasScript,
   },
   {
@@ -93,7 +98,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (unit) => readText(`deploy/systemd/${unit}.service`),
   },
   {
-    pattern: /^npm install (?:-g )?\.\/\*\.tgz$/,
+    pattern: /^npm install \.\/\*\.tgz$/,
     reason: 'it needs a registry; test/package installs the packed files',
     check: () => assertHasScript('pack:all'),
   },

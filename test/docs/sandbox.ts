@@ -22,7 +22,7 @@ const POLL_MS = 100;
  * The output that shows that `eraft serve` or `eraft cluster` has started. The latter prints a hint to run `eraft
  * status`.
  */
-const SERVING = /"event":"serving"|npx eraft status/;
+const SERVING = /"event":"serving"|^ {2}(npx )?eraft status/m;
 
 /** A command that runs in the background, as if in another terminal. */
 export interface BackgroundProcess {

@@ -23,6 +23,7 @@ test('only a missing package leads to the advice to build it, and nothing advise
   assert.doesNotMatch(advice, /npm install/);
   for (const [error, platform, cause] of [
     [loaderError("Cannot find module 'eraft-linux-x64-musl'"), 'linux-x64', 'musl'],
+    [loaderError('eraft.linux-x64-musl.node: Exec format error'), 'linux-x64', 'Exec format error'],
     [loaderError(missing, "libc.so.6: version `GLIBC_2.36' not found", missing), 'linux-x64', 'GLIBC_2.36'],
     [loaderError("Cannot find module 'eraft-win32-x64-msvc'"), 'win32-x64', 'linux-x64'],
     [new Error("Cannot find module 'eraft/native'"), 'linux-x64', 'bundle'],

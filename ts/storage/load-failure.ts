@@ -1,7 +1,7 @@
 // Explains why the native addon failed to load.
 import { summarizeLoadError } from '../base/load-errors.js';
 
-/** The platforms for which the addon can be built (`napi.targets` in package.json). Those for Linux need glibc. */
+/** The platforms for which the addon can be built (`napi.targets` in package.json). */
 const PLATFORMS = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64'];
 const BUILD_FROM_SOURCE = 'build eraft from source on this system (npm run build)';
 
@@ -24,12 +24,12 @@ function diagnose(error: unknown, platform: string): [reason: string, advice: st
     ];
   if (!PLATFORMS.includes(platform))
     return ['eraft does not support this platform', `use one of ${PLATFORMS.join(', ')}; eraft/client runs anywhere`];
-  if (attempts.some((message) => message.includes(`${platform}-musl`)))
-    return [
-      'this system uses the musl C library, as Alpine Linux does, and the addon needs glibc',
-      'use a system or image with glibc, such as node:22-slim; eraft/client runs anywhere',
-    ];
   const failure = attempts.find((message) => !/^Cannot find (module|package)/.test(message));
+  if (failure === undefined && attempts.some((message) => message.includes(`${platform}-musl`)))
+    return [
+      `this system uses the musl C library, as Alpine Linux does, and the package eraft-${platform}-musl is not installed`,
+      'install that package (docs/reference/platforms.md explains how to build it), or use an image with glibc, such as node:22-slim',
+    ];
   if (failure === undefined) {
     const name = `eraft-${platform}${platform.startsWith('linux') ? '-gnu' : ''}`;
     return [

@@ -1,6 +1,7 @@
 // The checks that all examples in deploy/ share: three machines run the example's command lines, and the cluster must
 // work.
 import assert from 'node:assert/strict';
+import { CLI_PATH } from '../../support/cli.js';
 import { ROOT } from '../../support/sources.js';
 import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
 
@@ -15,6 +16,20 @@ export interface DeployedNode {
 
 /** The CLI flags for connecting over TLS as the root user. */
 export const ROOT_AUTH_FLAGS = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
+
+/** Gives a machine its own /opt and /usr/local/bin, in which the guides install the server archive. */
+export const MOUNT_INSTALL_DIRS = `(for dir in /opt /usr/local/bin; do
+  cd "$(mktemp -d /var/lib/overlay-XXXX)" && mount -t tmpfs tmpfs . && cd "$PWD" && mkdir new work &&
+  mount -t overlay overlay -o lowerdir=$dir,upperdir=new,workdir=work $dir || exit; done)`;
+
+/** Creates `dir`/eraft with links to the build under test. test/package/server.test.ts tests the real archive. */
+export const linkServer = (dir: string): string =>
+  `mkdir -p ${dir}/eraft/{bin,lib} && ln -sf '${CLI_PATH}' ${dir}/eraft/bin/eraft &&
+   ln -sf '${process.execPath}' ${dir}/eraft/lib/node`;
+
+/** Creates substitutes for the files of build/packages in `dir`. */
+export const createPackages = (dir: string): string =>
+  `${linkServer(dir)} && (cd ${dir} && touch eraft.tgz && tar -czf eraft-server-linux.tar.gz --remove-files eraft)`;
 
 export function shellQuote(words: readonly string[]): string {
   return words.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
@@ -39,6 +54,7 @@ export async function addDeployMachine(
   await machine.run(
     `printf '%s\\n' ${shellQuote(['127.0.0.1 localhost', ...hostsEntries])} > /etc/hosts.new && mv /etc/hosts{.new,}`,
   );
+  await machine.run(MOUNT_INSTALL_DIRS);
   return machine;
 }
 

@@ -10,6 +10,7 @@ import type { Sandbox } from '../sandbox.js';
 import {
   addDeployMachine,
   type DeployedNode,
+  linkServer,
   ROOT_AUTH_FLAGS,
   shellQuote,
   testDeployedCluster,
@@ -42,6 +43,7 @@ export async function testDocker(sandbox: Sandbox, takeSnippet: TakeSnippet): Pr
   for (const [i, name] of serviceNames.entries()) {
     const { environment, command, secrets: mountedSecrets } = services[name];
     const machine = await addDeployMachine(sandbox, 'docker', 11 + i, hostsEntries);
+    await machine.run(linkServer('/opt'));
     for (const { source, target } of mountedSecrets)
       await machine.run(`install -D ${secrets[source].file} /run/secrets/${target}`);
     await machine.run(

@@ -3,7 +3,7 @@
 // every file that it needs.
 import assert from 'node:assert/strict';
 import type { BackgroundProcess, Machine, Sandbox } from '../sandbox.js';
-import { addDeployMachine } from './deployed-cluster.js';
+import { addDeployMachine, createPackages } from './deployed-cluster.js';
 import { votersPattern } from './doc-test.js';
 
 export const CONFIG_FILE = '/etc/eraft/eraft.toml';
@@ -31,7 +31,7 @@ export class OperatedCluster {
     const workstation = await addDeployMachine(sandbox, 'eraft-admin', 9);
     const cluster = new OperatedCluster(sandbox, workstation);
     await workstation.run(FAKE_SSH);
-    await workstation.run('HOME=$(dirname $PWD) && mkdir packages && touch packages/eraft.tgz');
+    await workstation.run(`HOME=$(dirname $PWD) && ${createPackages('packages')}`);
     await workstation.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
     await workstation.run('export ERAFT_ENDPOINTS=10.0.0.1:2460,10.0.0.2:2460,10.0.0.3:2460');
     await workstation.run('export ERAFT_TLS_CA=eraft-certs/ca.crt ERAFT_TOKEN_FILE=eraft-certs/root.token');

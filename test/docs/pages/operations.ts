@@ -97,7 +97,19 @@ async function testReplaceNode(sandbox: Sandbox, takeSnippet: TakeSnippet): Prom
   await workstation.retryUntil(takeSnippet('node list'), /^3 +voter +NO/m);
   const machine = await cluster.addMachine(4);
   const copyCommands = ['cert node', 'ssh', 'scp'].map(takeSnippet).join(' && ');
-  const installCommands = ['cd ~', '-m 700', '-m 750', 'ca.crt', '4.crt', '4.key', '.service', 'echo', 'eraft.toml']
+  const installCommands = [
+    'cd ~',
+    'tar -x',
+    'ln -s',
+    '-m 700',
+    '-m 750',
+    'ca.crt',
+    '4.crt',
+    '4.key',
+    '.service',
+    'echo',
+    'eraft.toml',
+  ]
     .map(takeSnippet)
     .join(' && ');
   await workstation.run(copyCommands);
@@ -176,7 +188,9 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
   },
 
   async 'docs/how-to/operate/upgrade.md'(sandbox, takeSnippet) {
-    const { workstation } = await OperatedCluster.deploy(sandbox);
+    const cluster = await OperatedCluster.deploy(sandbox);
+    const { workstation } = cluster;
+    await cluster.machine(1).run(`cp ../eraft-admin/packages/* . && ${takeSnippet('tar -x')}`);
     await workstation.retryUntil(takeSnippet('eraft status'), /applied/);
     await workstation.run(takeSnippet('node lead'), /^2 \*/m);
     await workstation.run(takeSnippet('eraft backup'));
@@ -263,7 +277,7 @@ export const OPERATIONS_DOC_TESTS: DocTests = {
   async 'docs/reference/cli.md'(sandbox, takeSnippet) {
     const machine1 = await sandbox.addMachine();
     // The startup message mentions the 5 nodes and 8 shards of the page's command.
-    await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]*npx eraft status/m);
+    await machine1.start(takeSnippet('eraft cluster'), /^eraft: (?=.*\b5\b)(?=.*\b8\b)[\s\S]* eraft status/m);
     await machine1.retryUntil(READY_CHECK);
     // The page's put and get use a value and a key that look like options.
     await machine1.run(takeSnippet('eraft put'));

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { ROOT, readText } from '../../support/sources.js';
 import type { Machine, Sandbox } from '../sandbox.js';
-import { type DeployedNode, testDeployedCluster } from './deployed-cluster.js';
+import { createPackages, type DeployedNode, MOUNT_INSTALL_DIRS, testDeployedCluster } from './deployed-cluster.js';
 import { PEER_LIST, type TakeSnippet, votersPattern } from './doc-test.js';
 
 /** Shell functions that replace `ssh` and `scp`. The files of a host are in `$HOMES/<address>`. */
@@ -26,10 +26,20 @@ async function runAll(machine: Machine, commands: readonly string[]): Promise<vo
 /** Follows the steps that install and configure the three nodes. */
 async function installNodes(machines: readonly Machine[], takeSnippet: TakeSnippet): Promise<DeployedNode[]> {
   const variables = takeSnippet('ID=1');
-  const steps = ['cd ~/eraft-setup', '-o eraft', '-m 750', 'ca.crt root.token', '$ID.crt', '$ID.key', '<<EOF']
+  const steps = [
+    'cd ~/eraft-setup',
+    'tar -x',
+    'ln -s',
+    '-o eraft',
+    '-m 750',
+    'ca.crt root.token',
+    '$ID.crt',
+    '$ID.key',
+    '<<EOF',
+  ]
     .concat('eraft.toml /etc', '-m 644')
     .map(takeSnippet);
-  const command = takeSnippet('eraft serve');
+  const command = `/opt/eraft/bin/${takeSnippet('eraft serve')}`;
   assert.ok(readText('deploy/systemd/eraft.service').includes(`\nExecStart=${command}\n`));
   for (const [i, machine] of machines.entries()) {
     await runAll(machine, [
@@ -37,6 +47,7 @@ async function installNodes(machines: readonly Machine[], takeSnippet: TakeSnipp
       'echo eraft:x:0: > /etc/group.new && mv /etc/group{.new,}',
       'echo eraft:x:0:0::/: > /etc/passwd.new && mv /etc/passwd{.new,}',
       'mount -t tmpfs tmpfs /etc/systemd/system',
+      MOUNT_INSTALL_DIRS,
       variables.replaceAll(/\b1\b/g, `${i + 1}`),
       ...steps,
       // A newly formatted data disk contains this directory.
@@ -53,7 +64,7 @@ export async function testSecureCluster(sandbox: Sandbox, takeSnippet: TakeSnipp
   const application = await addHost(sandbox, 8);
   const nodes = await Promise.all([1, 2, 3].map((id) => addHost(sandbox, id)));
   await runAll(workstation, [
-    `mkdir -p clone/build/packages && touch clone/build/packages/eraft.tgz && cp -r '${ROOT}/deploy' clone`,
+    `${createPackages('clone/build/packages')} && cp -r '${ROOT}/deploy' clone`,
     takeSnippet('mkdir'),
     takeSnippet('cp -r').replace('/path/to/eraft', '~/clone'),
     ...['cert init', 'openssl', 'for n'].map(takeSnippet),

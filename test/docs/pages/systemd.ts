@@ -1,15 +1,13 @@
 // Checks the unit in deploy/systemd with `systemd-analyze`. secure-cluster.ts runs its command line without systemd.
 import type { Sandbox } from '../sandbox.js';
-import { addDeployMachine } from './deployed-cluster.js';
+import { addDeployMachine, linkServer } from './deployed-cluster.js';
 import type { TakeSnippet } from './doc-test.js';
 
 const INSTALLED_UNIT = '/etc/systemd/system/eraft.service';
 
 export async function testSystemd(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const machine = await addDeployMachine(sandbox, 'systemd', 1);
-  await machine.run(
-    'program=$(type -p eraft) && mount -t tmpfs tmpfs /usr/local/sbin && ln -s "$program" /usr/local/sbin',
-  );
+  await machine.run(linkServer('/opt'));
   await machine.run('mount -t tmpfs tmpfs /etc/systemd/system && cp deploy/systemd/eraft.service .');
   await machine.run(takeSnippet('install'));
   await machine.run(`systemd-analyze verify --recursive-errors=no ${INSTALLED_UNIT}`, /^$/);

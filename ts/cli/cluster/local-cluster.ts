@@ -230,6 +230,8 @@ function startupBanner(
   const endpoints = endpointsOf(plans);
   const isDefaultEndpoint = endpoints[0] === DEFAULT_ENDPOINTS[0];
   const endpointsFlag = isDefaultEndpoint ? '' : ` --endpoints ${endpoints.join(',')}`;
+  // npm sets this variable. A machine with the self-contained server has no npx.
+  const eraft = process.env.npm_command === undefined ? 'eraft' : 'npx eraft';
   const lines = plans.map(({ id, clientPort, peerPort, redisPort, dataDir }) => {
     const redis = redisPort === undefined ? '' : `   redis://127.0.0.1:${redisPort}`;
     const role = id === leader ? ' (leader)' : '';
@@ -242,9 +244,9 @@ ${lines.join('\n')}
 Web console: http://${endpoints[0]}/
 
 Try, in another terminal:
-  npx eraft put greeting hello${endpointsFlag}
-  npx eraft get greeting${endpointsFlag}
-  npx eraft status${endpointsFlag}
+  ${eraft} put greeting hello${endpointsFlag}
+  ${eraft} get greeting${endpointsFlag}
+  ${eraft} status${endpointsFlag}
 
 Ctrl-C stops all nodes; the data is kept in ${options.dataDir}
 `;
