@@ -20,6 +20,7 @@ import type { Waiter, WaitQueues } from './wait-queues.js';
 const KEYS_MAX = 1_024;
 /** The estimated memory of the watch on one key, without the copies of the key. */
 const WATCH_BYTES = 4 * KiB;
+/** The estimated number of copies of a key that waiting for it keeps in memory. */
 const KEY_COPIES = 8;
 /** Node's timers fire at once if their delay is longer. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -36,7 +37,9 @@ export interface Wait {
   readonly queueName: string;
   /** True if the command fails when its key is deleted or changes its type. Otherwise it keeps waiting. */
   readonly needsKey: boolean;
-  /** Returns the command restricted to some of the objects in `keys`. */
+  /**
+   * Returns the command restricted to some of its keys. Pass the very buffers of `keys`: they are compared by identity.
+   */
   argsFor(keys: Args): Args;
 }
 
