@@ -28,7 +28,12 @@ use crate::store::StoreError;
 /// A command that starts after the record's budget is used up is rejected with `RETRY_LATER`. A
 /// command that exceeds its own budget is rejected with `OVER_LIMIT`. The last command may start
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
+/// Only `extend_for_deletion` allows more.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// What a script gains for each key that it deletes. BullMQ needs about 10 to 15 KiB to remove a job.
+const EXTENSION_PER_DELETION: usize = 24 * 1024;
+/// The limit on an extended budget, which is about two seconds of work.
+const EXTENDED_COST_BYTES_MAX: usize = 16 * COST_BYTES_MAX;
 /// A Redis request that costs more than this is large.
 const SMALL_REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// The fixed cost of each key that a range scan finds, in addition to its length.
@@ -92,6 +97,8 @@ pub(in crate::store) struct CostBudget {
     command_cost: usize,
     /// The cost of the current command's existence checks, which `command_cost` excludes.
     existence_cost: usize,
+    /// The cost of the data that the current Redis request keeps in memory until it ends.
+    retained_cost: usize,
     /// The budget of the current command.
     command_cost_max: usize,
     range_scan_count: usize,
@@ -108,6 +115,7 @@ impl CostBudget {
             large_requests_cost: 0,
             command_cost: 0,
             existence_cost: 0,
+            retained_cost: 0,
             command_cost_max: COST_BYTES_MAX,
             range_scan_count: 0,
             is_record_exhausted: false,
@@ -136,6 +144,7 @@ impl CostBudget {
     /// Follows `begin_command` if the command is a Redis request. If `is_response_full`, a large
     /// request is stopped early, because it would probably be rolled back for its reply.
     pub fn begin_redis_request(&mut self, is_response_full: bool) {
+        self.retained_cost = 0;
         if is_response_full || self.large_requests_cost >= COST_BYTES_MAX {
             self.command_cost_max = SMALL_REQUEST_BYTES_MAX;
         }
@@ -148,6 +157,29 @@ impl CostBudget {
             self.large_requests_cost += self.command_cost;
         }
         self.command_cost
+    }
+
+    /// Records data that stays in memory, such as a write or a buffered page. Charges nothing.
+    pub fn retain(&mut self, bytes: usize) {
+        self.retained_cost += bytes;
+    }
+
+    /// Extends the budget of a script that has deleted a key. Job queues remove a whole backlog in
+    /// one script, and their users cannot divide that work.
+    ///
+    /// SAFETY: an extension grants time, but no memory.
+    /// Why:     the retained cost and the unspent budget add up to at most `COST_BYTES_MAX`, so the
+    ///          script can neither accumulate data nor save up for one large command. Lua's own
+    ///          memory has a separate limit.
+    /// Tested:  test/redis/script-budget.test.ts
+    pub fn extend_for_deletion(&mut self) {
+        if self.is_command_budget_reduced() || self.rejection().is_some() {
+            return;
+        }
+        let unspent_max = COST_BYTES_MAX.saturating_sub(self.retained_cost);
+        self.command_cost_max = (self.command_cost_max + EXTENSION_PER_DELETION)
+            .min(self.command_cost + unspent_max)
+            .clamp(self.command_cost_max, EXTENDED_COST_BYTES_MAX);
     }
 
     fn is_command_budget_reduced(&self) -> bool {

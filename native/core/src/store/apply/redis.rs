@@ -18,7 +18,7 @@ use eraft_redis::{
 
 use super::delete_range::RangeScanner;
 use super::page_buffer::PageSlot;
-use super::redis_payload::{called_script, list_items, redis_commands};
+use super::redis_payload::{called_script, is_eval, list_items, redis_commands};
 use super::results::{Outcome, RETRY_LATER, ResultBuilder};
 use super::scripts::{CalledScripts, ScriptStore};
 use super::staged_data::StagedData;
@@ -105,6 +105,10 @@ pub(super) struct RedisExecutor<'b, 'a> {
     /// is executed again, or the group stops applying its log.
     store_error: Option<StoreError>,
     has_flushed: bool,
+    /// The position of the request's first write in the overlay.
+    first_write: usize,
+    /// False for a restricted user, whose fair share assumes that a request costs at most one budget.
+    may_extend_budget: bool,
 }
 
 impl<'b, 'a> RedisExecutor<'b, 'a> {
@@ -122,6 +126,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let mut next_acl_scope =
             || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
         Self {
+            first_write: data.overlay.writes().len(),
+            may_extend_budget: !has_acl_scopes && redis_commands(command).any(is_eval),
             data,
             ranges,
             ownership,
@@ -173,7 +179,6 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             results.push_outcome(postponed(-(cost as i64)));
             return Ok(None);
         };
-        let first_write = self.data.overlay.writes().len();
         let savepoint = self.data.savepoint();
         // For this kind of command, `number` is the Unix time at which a node received the request.
         // It is zero if that node could not check its clock against any other.
@@ -198,7 +203,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             return Ok(None);
         }
         let imported_pages = result.is_ok().then_some(self.imported_pages);
-        let has_written = self.data.overlay.writes().len() > first_write;
+        let has_written = self.data.overlay.writes().len() > self.first_write;
         let is_reply_admitted = match &result {
             Ok((_, replies)) => results.admit_redis_reply(replies.len(), has_written),
             Err(_) => true,
@@ -283,8 +288,15 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
             }
         } else if self.discovery.add_missing(key) {
             self.data.budget.charge(2 * key.len());
+            self.data.budget.retain(KEY_COST + 2 * key.len());
             self.data.overlay.delete(key, self.revision);
         }
+    }
+
+    /// Charges for data that stays in memory until the request ends.
+    fn charge_retained(&mut self, bytes: usize) -> RedisResult<()> {
+        self.data.budget.retain(bytes);
+        self.charge(bytes)
     }
 
     /// Charges for an access to a page, which writes `bytes`. Returns `None` if the page belongs to
@@ -295,7 +307,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         number: u64,
         bytes: &[u8],
     ) -> RedisResult<Option<PageSlot>> {
-        self.charge(PAGE_COST + 2 * key.len() + bytes.len())?;
+        self.charge_retained(PAGE_COST + 2 * key.len() + bytes.len())?;
         if !self.data.key_range.contains_client_key(key) {
             self.use_key(key);
             return Ok(None);
@@ -307,6 +319,7 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
         let page = self.imported_pages.of(key).get(self.ownership, key, number);
         self.discovery.lacks_pages |= page.is_none();
         self.data.budget.charge(page.map_or(0, <[u8]>::len));
+        self.data.budget.retain(page.map_or(0, <[u8]>::len));
         page.ok_or(RedisError::Abort(PAGE_MISSING))
     }
 
@@ -485,7 +498,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     ) -> RedisResult<()> {
         self.writable.check(key)?;
         self.use_key(key);
-        self.charge(KEY_COST + key.len() + value.len())?;
+        self.charge_retained(KEY_COST + key.len() + value.len())?;
         self.data.overlay.put(key, self.revision, value);
         self.data
             .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
@@ -515,6 +528,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
         self.with_data(|data| data.pages.load(slot, data.stored))?;
         let page = self.data.pages.bytes(slot).unwrap_or_default();
         self.data.budget.charge(page.len() / 2);
+        self.data.budget.retain(page.len() / 2);
         Ok(page)
     }
 
@@ -556,6 +570,12 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
+        self.data.budget.retain(KEY_COST + key.len());
+        // Otherwise, an endless loop that creates and deletes a key would get the extension too.
+        let is_older = |position| position < self.first_write;
+        if self.may_extend_budget && self.data.overlay.find(key).is_none_or(is_older) {
+            self.data.budget.extend_for_deletion();
+        }
         self.data.overlay.delete(key, self.revision);
         self.label_last_write(event);
         Ok(())
@@ -563,6 +583,7 @@ impl KeyAccess for RedisExecutor<'_, '_> {
 
     fn set_expiry(&mut self, key: &[u8], expires_at: Option<u64>, event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
+        self.data.budget.retain(KEY_COST + key.len());
         if self.with_data(|data| data.update_expiry(key, expires_at.unwrap_or(NEVER)))? {
             self.label_last_write(event);
         }
@@ -572,7 +593,9 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
         self.writable.check(channel)?;
         // The change log stores `command.key` with each message.
-        self.charge(MESSAGE_COST + self.command.key.len() + channel.len() + message.len())?;
+        self.charge_retained(
+            MESSAGE_COST + self.command.key.len() + channel.len() + message.len(),
+        )?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
         Ok(())

@@ -210,6 +210,7 @@ impl<'a> StagedData<'a> {
         let (revision, value_type, value) =
             (stored.revision, stored.value_type, stored.bytes.to_vec());
         self.budget.charge(value.len());
+        self.budget.retain(value.len());
         self.overlay.put(key, revision, &value);
         self.overlay.last_write().value_type = value_type;
         // Watches report such a write as a change of the TTL, not as a put.
