@@ -1,6 +1,7 @@
 // Tests the path of Redis requests to the state machine: stored scripts, postponed requests, and `kv.redis`.
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
+import { querySource } from '../../ts/client/collections/query.js';
 import { KeyValueClient } from '../../ts/client/key-value-client.js';
 import type { RedisRequest } from '../../ts/client/redis/request.js';
 import { EVAL } from '../../ts/client/redis/scripts.js';
@@ -151,4 +152,23 @@ authNodeTest('a restricted user pops nothing if its rights are revoked while it 
   await admin.rpush('my/list', 'x');
   await rejected;
   assert.equal(await admin.llen('my/list'), 1);
+});
+
+authNodeTest('COPY needs only the read right on its source, and MOVE the write right', async (node) => {
+  const token = await createUserWithToken(node.store, 'ada', { write: ['my/', '__redis_db:'], read: ['ours/'] });
+  const redis = node.redis(token);
+  await node.store.redis('RPUSH', 'ours/a', ...times(1_000, String));
+  assert.equal(await redis.copy('ours/a', 'my/a'), 1);
+  assert.equal(await (await node.client(token)).redis('COPY', 'ours/a', 'my/b'), 1);
+  await assert.rejects(redis.copy('my/a', 'ours/b'), /NOPERM/);
+  await assert.rejects(redis.copy('secret', 'my/c'), /NOPERM/);
+  await assert.rejects(redis.move('ours/a', 1), /NOPERM/);
+});
+
+authNodeTest('the work of a query counts towards the quota, even if its reply is small', async (node) => {
+  for (let i = 0; i < 12; i++) await node.store.redis('RPUSH', 'l', 'x'.repeat(500_000));
+  const token = await createUserWithToken(node.store, 'eve', { read: [''], limits: { requestsPerSecond: 10 } });
+  const source = querySource(await node.client(token), { key: Buffer.from('l'), collection: 'list' });
+  await assert.rejects(source.call('lrange', 'l', 0, -1), { code: 'ERAFT_FRAME_TOO_LARGE' });
+  assert.match(await sendInlineCommands(node.redisPort, `auth ${token}`, 'get a'), /-TRYAGAIN/);
 });

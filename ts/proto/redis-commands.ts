@@ -97,7 +97,7 @@ const GENERIC_COMMANDS = {
   delex: write(-2),
   rename: write(3, firstTwo),
   renamenx: write(3, firstTwo),
-  copy: write(-3, firstTwo),
+  copy: write(-3, firstTwo, second),
   expire: write(-3),
   pexpire: write(-3),
   expireat: write(-3),

@@ -3,6 +3,7 @@ import { Builder } from 'flatbuffers';
 import { EntryReader } from './entry-reader.js';
 import { encodeFrame, FRAME, META_GROUP } from './frame.js';
 import { ScanRequest as Wire } from './generated/command/scan-request.js';
+import { u32At } from './integers.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table-reader.js';
 
@@ -111,4 +112,11 @@ export function decodeScanPage(body: Uint8Array): ScanPage {
   };
   if (page.more && page.entries.count === 0) throw malformed('an empty scan page reports that more keys follow');
   return page;
+}
+
+/** Returns the cost of a page's query, or zero if none ran. Without a query, a collection's value is empty. */
+export function decodeQueryCost(body: Uint8Array): number {
+  const { entries } = decodeScanPage(body);
+  if (!entries.next() || entries.collection === undefined || entries.valueBytes < 4) return 0;
+  return u32At(entries.copyValue(), entries.valueBytes - 4);
 }

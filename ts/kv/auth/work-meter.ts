@@ -1,4 +1,4 @@
-// Charges range deletions and appends to a user's quota. Their work is known only from their results. Range
+// Charges range deletions, appends and queries to a user's quota. Their work is known only from their results. Range
 // conditions are charged in advance, for one key more than they expect. One that fails across shards may scan that
 // many in each of its gaps (kv/txn/lock-plan.ts), which is not charged.
 //
@@ -13,6 +13,7 @@ import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-bat
 import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { decodeQueryCost } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeBatchRanges } from '../../proto/txn.js';
 import type { Caller } from './access-control.js';
@@ -69,6 +70,8 @@ export class WorkMeter {
   }
 
   onResponse(frame: Uint8Array): void {
+    if (frame[0] === FRAME.scanPage && this.#caller.hasQuota)
+      this.#caller.chargeWorkToQuota(decodeQueryCost(frameBody(frame)));
     if (this.#pending.size === 0) return;
     const kinds = this.#pending.remove(readRequestId(frame));
     if (kinds?.includes(COMMAND.redis)) {

@@ -36,7 +36,11 @@ export function logCommand({ arity, isWrite, keys, writtenKeys, hasUndeclaredKey
 }
 
 /** Defines MOVE or COPY, whose target may be in another database. The state machine rejects an invalid index. */
-function transferCommand(arity: number, targetOf: (args: Args) => [key: Buffer, index: Buffer | undefined]): Command {
+function transferCommand(
+  arity: number,
+  sourceRight: 'read' | 'write',
+  targetOf: (args: Args) => [key: Buffer, index: Buffer | undefined],
+): Command {
   const keys = (args: Args, database: number): Args => {
     const [target, index] = targetOf(args);
     const targetDatabase = index === undefined ? database : Number(lowerCaseArg(index));
@@ -45,7 +49,8 @@ function transferCommand(arity: number, targetOf: (args: Args) => [key: Buffer, 
   return {
     arity,
     ordering: 'write',
-    permissions: (args, database) => needs('write', keys(args, database)),
+    permissions: (args, database) =>
+      keys(args, database).map((key, i) => keyPermission(i === 0 ? sourceRight : 'write', key)),
     replicated: (_, args, database) => ({ args, database, keys: keys(args, database) }),
   };
 }
@@ -57,9 +62,9 @@ export const LOG_COMMANDS: Commands = {
       { ...logCommand(spec), isCombinable: COMBINABLE_COMMANDS.has(name) },
     ]),
   ),
-  move: transferCommand(3, (args) => [argAt(args, 1), args[2]]),
+  move: transferCommand(3, 'write', (args) => [argAt(args, 1), args[2]]),
   // If the option DB is repeated, the last one counts.
-  copy: transferCommand(-3, (args) => [
+  copy: transferCommand(-3, 'read', (args) => [
     argAt(args, 2),
     args.findLast((_, i) => i > 3 && lowerCaseArg(args[i - 1]) === 'db'),
   ]),

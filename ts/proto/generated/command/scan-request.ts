@@ -22,7 +22,7 @@ import * as flatbuffers from 'flatbuffers';
  * skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
  *
  * query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
- * collection, the command runs on it, whatever key it names, and the entry's value is the RESP2 reply.
+ * collection, the command runs on it, whatever key it names, and the entry's value is | RESP2 reply | cost u32 |.
  */
 export class ScanRequest {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -20,7 +20,7 @@ const COMMANDS: [&str; 12] = [
 const WORDS_MAX: usize = 8;
 /// Bounds the time and memory of one query.
 const COST_MAX: usize = 16 * 1024 * 1024;
-const PAGE_COST: usize = 256;
+const PAGE_COST: usize = 128;
 const REPLY_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// The Unix time that a query sees. XPENDING reports only how long an entry has been idle. With a
 /// fixed time, the client can subtract that to get the exact time of the delivery.
@@ -30,7 +30,7 @@ const QUERY_TIME_MS: i64 = 1 << 48;
 const TOO_LARGE: &str = "TOOLARGE the elements do not fit into one reply; request fewer";
 const UNSUPPORTED: &str = "ERR a scan cannot run this command";
 
-/// Returns the RESP2 reply of `query` on the collection `stored`.
+/// Returns the RESP2 reply of `query` on the collection `stored`, followed by its cost as a u32 LE.
 pub(super) fn run_query(
     snapshot: &ReadSnapshot,
     key: &[u8],
@@ -65,6 +65,8 @@ pub(super) fn run_query(
         encoded.clear();
         Reply::Error(TOO_LARGE.into()).encode(/* resp3 */ false, &mut encoded);
     }
+    let cost = collection.cost.min(COST_MAX) as u32;
+    encoded.extend_from_slice(&cost.to_le_bytes());
     collection.error.map_or(Ok(encoded), Err)
 }
 
@@ -106,7 +108,6 @@ impl KeyAccess for SnapshotCollection<'_> {
     }
 
     fn page(&mut self, _: &[u8], number: u64) -> RedisResult<&[u8]> {
-        self.charge(PAGE_COST)?;
         if let MapEntry::Vacant(slot) = self.pages.entry(number) {
             let page = read_page(self.snapshot, self.key, number).map_err(|error| {
                 self.error = Some(error);
@@ -114,6 +115,8 @@ impl KeyAccess for SnapshotCollection<'_> {
             })?;
             self.cost += slot.insert(page).len();
         }
+        // As in `apply/redis.rs`, each access searches about half of the page.
+        self.charge(PAGE_COST + self.pages[&number].len() / 2)?;
         Ok(&self.pages[&number])
     }
 
