@@ -156,7 +156,11 @@ export class Channel implements TransportEvents {
 
   /** Asks the node to end a watch request now, so that it stops counting against limits. Its response is discarded. */
   cancelWatch(group: number, requestId: number): void {
-    if (this.#handlers.remove(requestId) === undefined) return;
+    if (this.#handlers.remove(requestId) !== undefined) this.sendCancel(group, requestId);
+  }
+
+  /** Asks the node to respond now to a watch, or to a write of one of its own listeners that waits for a leader. */
+  sendCancel(group: number, requestId: number): void {
     this.#transport.send(encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0)));
   }
 

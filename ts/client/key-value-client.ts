@@ -248,7 +248,7 @@ function createComponents(options: KeyValueClientOptions) {
   const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
   const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
   const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
-  const redis = new RedisRequests({ writes, shardMap, lifecycle, turn, timeoutMs }, clock, secretRandom);
+  const redis = new RedisRequests({ writes, shardMap, lifecycle, pending, turn, timeoutMs }, clock, secretRandom);
 
   const flush = (): void => {
     writes.flush();

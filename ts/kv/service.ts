@@ -215,6 +215,7 @@ export class KvService implements MultiRaftService {
     const client = new InternalClient(router);
     const { leaderWaitBudget, parkedBudget } = this.#budgets;
     const dispatcher = new LeaderDispatcher({ cluster, turns, network, router, forwarder, leaders, leaderWaitBudget });
+    router.registerCancel((requester, requestId) => dispatcher.recall(requester, requestId));
     this.#leaders = leaders;
     this.#forwarder = forwarder;
     this.#router = router;

@@ -13,6 +13,7 @@ import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/node.js';
+import type { RedisSocket } from '../../simulation/redis-socket.js';
 import type { Store } from '../../simulation/workload.js';
 import { joinNodeWith } from './membership.js';
 import { runUntilAsync } from './shards.js';
@@ -158,6 +159,15 @@ export class ShardedHarness implements AsyncDisposable {
     );
     this.#clients.push(client);
     return client;
+  }
+
+  /** Connects to a node's Redis port. `received` collects what the node sends. */
+  connectRedis(node: number): { socket: RedisSocket; received: string[] } {
+    const received: string[] = [];
+    const client = { id: this.#clients.length + 1, clock: new ProcessClock(this.sim.time) };
+    const events = { onData: (data: string) => received.push(data), onClosed: () => undefined };
+    const socket = this.#network.connectRedis(client, clientAddressOf(this.sim.node(node).machineId), events);
+    return { socket, received };
   }
 
   /** Partitions the clients from all nodes. */

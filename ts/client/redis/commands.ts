@@ -22,6 +22,11 @@ import type { RequestSequence } from './sequence.js';
 
 const OPTION_NAMES = ['bytes', ...CALL_OPTION_NAMES];
 
+interface ExecutedRequest {
+  readonly result: RedisResult;
+  readonly replies: string[];
+}
+
 export class RedisCommands {
   readonly #requests: RedisRequests;
   readonly #sequence: RequestSequence;
@@ -45,7 +50,7 @@ export class RedisCommands {
     const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
     const { args, keys } = parseCommand(words.map(encodeWord));
     const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
-    const [reply = ''] = (await this.#execute(request, /* mayRefreshScope */ true)).replies;
+    const [reply = ''] = (await this.#executeInTime(request)).replies;
     const value = decodeReply(fromLatin1(reply), asBytes);
     // A script that raises an error keeps its earlier writes, as in Redis. Any other failed command changes nothing.
     if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
@@ -65,14 +70,25 @@ export class RedisCommands {
       sequence: this.#sequence,
       ...(stamp && { watched: [[toLatin1(key), toLatin1(stamp)]], ifUnchanged: true }),
     };
-    const { result, replies } = await this.#execute(request, /* mayRefreshScope */ true);
+    const { result, replies } = await this.#executeInTime(request);
     if (result.hasWatchedKeyChanged) return undefined;
     const error = replies.find((reply) => reply.startsWith('-'));
     if (error !== undefined) throw toEraftError(`cannot write ${formatKey(key)}: ${error.slice(1).trim()}`, 'unknown');
     return Buffer.from(decodeReply(fromLatin1(replies.at(-1) ?? ''), /* asBytes */ true) as Uint8Array);
   }
 
-  async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<{ result: RedisResult; replies: string[] }> {
+  #executeInTime(request: RedisRequest): Promise<ExecutedRequest> {
+    const { signal, timeoutMs = this.#timeoutMs } = request;
+    return new Promise((resolve, reject) => {
+      const observer = this.#requests.createWait({ queue: this.#sequence, timeoutMs, signal, reject });
+      this.#execute({ ...request, observer }, /* mayRefreshScope */ true)
+        .finally(() => observer.end())
+        .then(resolve, reject);
+    });
+  }
+
+  async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<ExecutedRequest> {
+    request.observer?.onWait?.();
     this.#aclScope ??= this.#fetchAclScope(request);
     const aclScope = this.#aclScope;
     try {

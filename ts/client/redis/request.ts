@@ -5,6 +5,7 @@ import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../..
 import { redisCommandSpec } from '../../proto/redis-commands.js';
 import { type AclScope, encodeLists, listsBytes } from '../../proto/redis-request.js';
 import { type Command, createCommand } from '../options.js';
+import type { WriteCall } from '../writes/call.js';
 import { commandsBytes, type Discovery } from './discovery.js';
 import type { RedisResult } from './result.js';
 import { DIGEST_BYTES, type ScriptDigests, storedSourceOf } from './scripts.js';
@@ -22,6 +23,14 @@ export interface Execution<Result> {
   /** The time after which it must not be submitted. */
   readonly deadline: number;
   submit(): Promise<Result>;
+}
+
+/** Follows a request through its executions, each of which is one write. */
+export interface RequestObserver {
+  /** Called before a write is submitted. If it throws, the request fails instead. */
+  onSubmit(write: WriteCall): void;
+  /** Called when the request begins to wait for its next write. It has changed nothing so far. */
+  onWait?(): void;
 }
 
 /** Commands that the state machine executes atomically. */
@@ -48,6 +57,7 @@ export interface RedisRequest {
   readonly schedule?: ((execution: Execution<RedisResult>) => Promise<RedisResult>) | undefined;
   /** Keeps the request in order with others, even if it is postponed. */
   readonly sequence?: RequestSequence;
+  readonly observer?: RequestObserver | undefined;
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal | undefined;
 }

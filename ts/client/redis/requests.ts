@@ -8,10 +8,12 @@ import { createHash } from 'node:crypto';
 import type { Clock, Random } from '../../base/clock.js';
 import type { Discovery } from './discovery.js';
 import { DECLARED_KEYS_MAX, distinctKeysDescending, isValidKey, type RedisRequest } from './request.js';
+import { RequestWait, type RequestWaitOptions } from './request-wait.js';
 import { type RedisResult, throwRedisError } from './result.js';
 import { ScriptDigests } from './scripts.js';
 import { RequestSequence } from './sequence.js';
 import { type OnDiscovery, Submission, type WritePath } from './submission.js';
+import { Withdrawal } from './withdrawal.js';
 
 /** After this many executions, `#retryAlone` takes over. A request whose keys are stable rarely needs as many. */
 const RETRY_ALONE_AFTER_EXECUTIONS = 6;
@@ -42,6 +44,14 @@ export class RedisRequests {
       timeoutMs: this.#path.timeoutMs,
       random: this.#random,
     });
+  }
+
+  createWait(options: RequestWaitOptions): RequestWait {
+    return new RequestWait(this.#path.pending, this.#path.turn.now(), options);
+  }
+
+  createWithdrawal(): Withdrawal {
+    return new Withdrawal(this.#path.pending);
   }
 
   /**

@@ -7,13 +7,14 @@
 //
 // SAFETY: no request overtakes a postponed one in its shard.
 // Claim:   once a shard has postponed a request, it executes no later request of the same run.
-// Why:     the shard records the run as halted, and postpones the later requests too (store/apply/halted_runs.rs). A
-//          request that takes another route, after a split or through another coordinator, first waits in the
-//          dependency queue for the earlier responses. If its run has halted by then, it is not sent.
+// Why:     the shard records the run as halted, and postpones its later requests in the same session too
+//          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
+//          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
 // Tested:  test/redis/requests.test.ts
 import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { generateSessionSecret } from '../../proto/command-batch.js';
+import type { CallLocation } from '../call.js';
 
 /** The most requests of one sequence that are in flight. */
 const WINDOW_MAX = 1_024;
@@ -45,7 +46,8 @@ interface RequestSequenceOptions {
   readonly random: Random | undefined;
 }
 
-export class RequestSequence {
+export class RequestSequence implements CallLocation {
+  readonly lastError = undefined;
   readonly #options: RequestSequenceOptions;
   #run: Run | undefined;
   /** A stack whose last element starts next. All of its requests precede those in `#arrived`. */
@@ -72,6 +74,10 @@ export class RequestSequence {
   /** True if all requests have finished, so that a write outside the sequence cannot overtake one. */
   get isIdle(): boolean {
     return this.#inFlight === 0 && !this.#hasWaiting;
+  }
+
+  advancedAt(): number {
+    return this.#progressedAt;
   }
 
   get #hasWaiting(): boolean {

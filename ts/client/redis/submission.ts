@@ -1,7 +1,7 @@
 // Submits one Redis request as a write, and again whenever its sequence (sequence.ts) restarts it after a shard has
 // postponed it.
 import { EraftError } from '../../base/errors.js';
-import { abortError, type ClientLifecycle, type Turn } from '../call.js';
+import { abortError, type ClientLifecycle, type PendingCalls, type Turn } from '../call.js';
 import { RAW_ENTRIES } from '../entry-codec.js';
 import type { Command } from '../options.js';
 import type { ClientShardMap } from '../shard-map.js';
@@ -18,6 +18,7 @@ export interface WritePath {
   readonly writes: WriteRouter;
   readonly shardMap: ClientShardMap;
   readonly lifecycle: ClientLifecycle;
+  readonly pending: PendingCalls;
   readonly turn: Turn;
   readonly timeoutMs: number;
   readonly digests: ScriptDigests;
@@ -107,9 +108,12 @@ export class Submission implements SequencedRequest, Attempt {
 
   #submit(commands: readonly Command[], run: Run, onResult: OnResult, onError: OnError): void {
     this.#sequence.endDelay(this);
-    const { signal, onWork } = this.request;
+    const { signal, onWork, observer } = this.request;
     const resolve: OnResult = (result) => {
-      if (result.isPostponed) run.isHalted = true;
+      if (result.isPostponed) {
+        run.isHalted = true;
+        observer?.onWait?.();
+      }
       onWork?.(result.work);
       onResult(result);
     };
@@ -117,7 +121,11 @@ export class Submission implements SequencedRequest, Attempt {
       this.#path.lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
       if (run.isHalted) onResult(POSTPONED);
-      else this.#path.writes.submit(new RedisCall(this.#newDeadline(), resolve, onError, run), commands, signal);
+      else {
+        const call = new RedisCall(this.#newDeadline(), resolve, onError, run);
+        observer?.onSubmit(call);
+        this.#path.writes.submit(call, commands, signal);
+      }
     } catch (error) {
       onError(error);
     }

@@ -18,6 +18,8 @@ export interface WriteLocation extends CallLocation {
   withdraw(call: WriteCall): Outcome;
   /** True if the writes here may still be applied, even if their calls have already been rejected. */
   readonly mayStillApply?: boolean;
+  /** Takes sent writes back from the node if possible. Returns true if `withdraw` would now return 'not-applied'. */
+  tryRecall?(): boolean;
 }
 
 /** Decodes the result of one kind of write. */

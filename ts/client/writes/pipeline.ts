@@ -156,6 +156,7 @@ export class WritePipeline extends Pipeline {
       }
       // A session may have at most `sessionWindow` unacknowledged sequence numbers.
       if (mustWaitForRetired || this.#sessions.current.sequenceSpan > LIMITS.sessionWindow) return;
+      if (this.#settleObsolete()) continue;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
       if (
@@ -167,6 +168,19 @@ export class WritePipeline extends Pipeline {
       if (next === undefined) return;
       this.#sendNew(this.#sessions.current, next.batch, next.frame);
     }
+  }
+
+  /** Settles the writes of the next batch that must no longer be sent. Returns true if there were any. */
+  #settleObsolete(): boolean {
+    let hasSettled = false;
+    for (const call of this.#queue.batches.find(({ pendingCallCount }) => pendingCallCount > 0)?.calls ?? []) {
+      const result = call.resultIfObsolete();
+      if (result === undefined || call.isSettled) continue;
+      call.withdraw();
+      this.#pending.resolve(call, result);
+      hasSettled = true;
+    }
+    return hasSettled;
   }
 
   /**
@@ -202,7 +216,7 @@ export class WritePipeline extends Pipeline {
     const timeoutMs = deadline === 0 ? this.#timeoutMs : deadline - batch.sentAt;
     // A batch in doubt disables the check of `Shard.neighbor`, because only the log can decide its outcome.
     const neighbor = batch.maybeProposed ? 0 : batch.shard.neighbor;
-    this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
+    batch.requestId = this.channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbor);
   }
 
   // Responses. A response may be for a batch that was already settled or requeued (`hasLeftSession`).
@@ -446,6 +460,13 @@ export class WritePipeline extends Pipeline {
     return batch.contents.withdraw(call);
   }
 
+  /** A node in this process rejects a batch that still waits for a leader before `sendCancel` returns. */
+  tryRecall(batch: SessionBatch): boolean {
+    if (batch.isInFlight && !batch.maybeProposed && batch.requestId !== undefined)
+      this.channel.sendCancel(this.group, batch.requestId);
+    return batch.certainlyNotProposed;
+  }
+
   // Session registration.
 
   #register(): void {
@@ -551,6 +572,8 @@ class SessionBatch implements ResponseHandler, WriteLocation {
   lastCopy: 'in-flight' | 'follows-gap' | 'ended' = 'ended';
   /** The time at which the last copy was sent. */
   sentAt = 0;
+  /** The request id of the last copy. */
+  requestId: number | undefined;
   /** True if a copy was lost or failed with an unknown outcome, so that it may be in the Raft log now or later. */
   maybeProposed = false;
   /** True once the batch is removed from its session. Later responses to its copies are ignored. */
@@ -618,6 +641,10 @@ class SessionBatch implements ResponseHandler, WriteLocation {
 
   withdraw(call: WriteCall): Outcome {
     return this.#pipeline.withdrawFromBatch(this, call);
+  }
+
+  tryRecall(): boolean {
+    return this.#pipeline.tryRecall(this);
   }
 
   onResponse(body: Uint8Array): void {

@@ -6,6 +6,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { Network } from '../../transport/network.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
+import type { Requester } from '../requester.js';
 import type { Forwarder } from './forwarder.js';
 import type { LeaderTracker } from './leader-tracker.js';
 import { PeerRequester } from './peer-requesters.js';
@@ -115,6 +116,21 @@ export class LeaderDispatcher {
       else this.#queues.set(route, queue);
       this.release(route);
     }
+  }
+
+  /** Fails a write if it is still queued, so that its sender can withdraw some of its commands. */
+  recall(requester: Requester, requestId: number): void {
+    for (const queue of this.#queues.values())
+      for (const { pending } of queue)
+        if (
+          pending.requestId === requestId &&
+          pending.requester === requester &&
+          pending.isWrite &&
+          !pending.isDispatched
+        )
+          pending.fail(
+            new EraftError('ERAFT_UNAVAILABLE', `shard ${pending.group} has no reachable leader. Retry later`),
+          );
   }
 
   /** Fails the requests that are queued for `replica`. None is in doubt, because none has reached a leader. */

@@ -25,6 +25,8 @@ import type { LeaderTracker } from './leader-tracker.js';
 /** Serves or passes on a request. `frame` is valid only during the call. An exception becomes the error response. */
 export type FrameHandler = (frame: Uint8Array, pending: PendingRequest) => void;
 
+type CancelHandler = (requester: Requester, requestId: number) => void;
+
 /** The frame kinds that concern the whole cluster, whatever group their header names. */
 const CLUSTER_FRAME_KINDS: ReadonlySet<number> = new Set([
   ...[FRAME.hello, FRAME.status, FRAME.members, FRAME.shards, FRAME.placement, FRAME.compact, FRAME.users],
@@ -56,6 +58,7 @@ export class Router implements Rejector {
   readonly #deadlines: DeadlineWheel;
   readonly #directRequesters = new WeakSet<Requester>();
   readonly #watches = new CancellableWatches();
+  #onCancel: CancelHandler | undefined;
   #makeClosedError: ((inDoubt: boolean) => EraftError) | null = null;
 
   constructor(deps: RouterDeps) {
@@ -65,6 +68,11 @@ export class Router implements Rejector {
 
   register(kind: number, handler: FrameHandler): void {
     this.#handlers[kind] = handler;
+  }
+
+  /** Sets the handler for the cancellations of this node's listeners, which may also concern writes. */
+  registerCancel(handler: CancelHandler): void {
+    this.#onCancel = handler;
   }
 
   /** Handles a frame from a client or from this node. Only nodes may send transaction steps. */
@@ -190,6 +198,7 @@ export class Router implements Rejector {
   #accept(frame: Uint8Array, header: FrameHeader, from: Requester, deadlineMs: number, isLeaderOnly: boolean): void {
     if (header.kind === FRAME.cancelWatch) {
       this.#watches.cancel(from, header.request);
+      if (from.isShared) this.#onCancel?.(from, header.request);
       return;
     }
     const pending = this.#createPending(from, header, deadlineMs);

@@ -4,12 +4,15 @@
 // SAFETY: waiting loses no element.
 // Claim:   an element that an attempt pops is sent to the client, and no attempt is repeated for a client that has left.
 // Why:     a timeout, CLIENT UNBLOCK and the end of the connection only set `#interruption`. It is checked before each
-//          further attempt, and takes effect only after the attempt in flight has found nothing.
+//          further attempt, and takes effect only after the attempt in flight has found nothing. If the client
+//          has left, that attempt is withdrawn, unless it may have reached a leader.
 // Limit:   as in Redis, an element is lost if the connection breaks while its pop or the reply is in flight.
-// Tested:  test/redis/blocking.test.ts
+// Tested:  test/redis/blocking.test.ts, test/redis/outage.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
+import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { storedKey, storedKeys } from './databases.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';
@@ -24,6 +27,11 @@ const WATCH_BYTES = 4 * KiB;
 const KEY_COPIES = 8;
 /** Node's timers fire at once if their delay is longer. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
+/**
+ * The time between tries to withdraw an attempt. A command is also not withdrawn for this long after its start, because
+ * a client that has only closed its sending side still expects an element that is already there.
+ */
+const WITHDRAWAL_INTERVAL_MS = 100;
 const NULL_REPLIES = ['*-1\r\n', '$-1\r\n', '_\r\n'];
 const TYPE = fromLatin1('type');
 
@@ -52,6 +60,7 @@ export class BlockedClient implements Waiter {
   readonly #session: Session;
   readonly #wait: Wait;
   readonly #queues: WaitQueues;
+  readonly #withdrawal: Withdrawal;
   readonly #clock: Clock;
   /** Maps the stored keys to the command's arguments. */
   readonly #keys = new Map<string, Buffer>();
@@ -62,8 +71,9 @@ export class BlockedClient implements Waiter {
   #interruption: Interruption | undefined;
   #wake: (() => void) | undefined;
   #timer: Timer | undefined;
+  #withdrawalTimer: Timer | undefined;
 
-  constructor(session: Session, wait: Wait, queues: WaitQueues, clock: Clock) {
+  constructor(session: Session, wait: Wait, queues: WaitQueues, withdrawal: Withdrawal, clock: Clock) {
     if (wait.keys.length > KEYS_MAX)
       throwRedisError(`ERR a blocking command can wait for at most ${KEYS_MAX} keys; use several connections`);
     this.queueName = wait.queueName;
@@ -71,6 +81,7 @@ export class BlockedClient implements Waiter {
     this.#session = session;
     this.#wait = wait;
     this.#queues = queues;
+    this.#withdrawal = withdrawal;
     this.#clock = clock;
     for (const key of wait.keys) {
       const stored = storedKey(session.database, key);
@@ -89,20 +100,36 @@ export class BlockedClient implements Waiter {
   }
 
   async run(firstAttempt: () => Promise<Reply>, retry: Attempt): Promise<Reply> {
-    const deadline = this.#clock.now() + this.#wait.timeoutMs;
-    const endBlocking = this.#session.connection.beginBlocking(() => this.interrupt('disconnect'));
+    const startedAt = this.#clock.now();
+    const endBlocking = this.#session.connection.beginBlocking(() => {
+      this.interrupt('disconnect');
+      if (this.#withdrawalTimer === undefined)
+        this.#withdrawAfter(startedAt + WITHDRAWAL_INTERVAL_MS - this.#clock.now());
+    });
     for (const key of this.#keys.keys()) this.#queues.join(key, this);
     try {
       const reply = await firstAttempt();
       if (!NULL_REPLIES.includes(reply)) return reply;
-      if (this.#wait.timeoutMs !== 0) this.#interruptAt(deadline);
+      if (this.#wait.timeoutMs !== 0) this.#interruptAt(startedAt + this.#wait.timeoutMs);
       return await this.#block(retry);
+    } catch (error) {
+      if (EraftError.is(error) && error.code === 'ERAFT_ABORTED') return this.#interruptionReply();
+      throw error;
     } finally {
       this.#timer?.cancel();
+      this.#withdrawalTimer?.cancel();
       endBlocking();
       for (const key of this.#keys.keys())
         this.#queues.leave(key, this, this.#signalled.has(key) || this.#attempted.has(key));
     }
+  }
+
+  /** Keeps trying, because a node that is no longer the leader may return the attempt. */
+  #withdrawAfter(ms: number): void {
+    this.#withdrawalTimer = this.#clock.after(Math.max(1, Math.ceil(ms)), () => {
+      this.#withdrawAfter(WITHDRAWAL_INTERVAL_MS);
+      this.#withdrawal.tryWithdraw();
+    });
   }
 
   #interruptAt(deadline: number): void {

@@ -80,15 +80,18 @@ function blockingCommand(spec: RedisCommandSpec, waitOf: WaitOf, queues: WaitQue
   const run = (session: Session, received: Args): Promise<Reply> => {
     const { database, caller } = session;
     const args = [...received];
+    const withdrawal = session.createWithdrawal();
     const attempt = (words: Args): Promise<Reply> =>
-      session.runReplicated(command.replicated(session, words, database));
+      session
+        .runReplicated(command.replicated(session, words, database), withdrawal)
+        .finally(() => withdrawal.onFinished());
     const wait = waitOf(args, session);
     if (wait === undefined) return attempt(args);
     const firstAttempt = async (): Promise<Reply> => {
       if (spec === REDIS_COMMANDS.xread) await resolveLastIds(session, args);
       return await attempt(args);
     };
-    return new BlockedClient(session, wait, queues, clock).run(firstAttempt, (words) => {
+    return new BlockedClient(session, wait, queues, withdrawal, clock).run(firstAttempt, (words) => {
       // The rights may have changed during the wait. Each attempt also counts towards the user's quota.
       const bytes = words.reduce((sum, word) => sum + word.length, 0);
       const rejection = caller?.authorize(() => command.permissions(words, database), undefined, bytes);

@@ -3,6 +3,7 @@
 import { EraftError } from '../../base/errors.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
+import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import type { Caller, Credentials } from '../../kv/auth/access-control.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Authenticator } from './authenticator.js';
@@ -159,15 +160,19 @@ export class Session implements Subscriber {
    * Executes one command in the state machine, through the Raft log. If the command names a key that has changed since
    * WATCH, the next EXEC fails.
    */
-  runReplicated(command: ReplicatedCommand): Promise<Reply> {
+  runReplicated(command: ReplicatedCommand, withdrawal?: Withdrawal): Promise<Reply> {
     // `aclScope` lists the key prefixes that a script may access. `watched` holds the versions that WATCH saw.
     const { args, database = 0, keys, aclScope } = command;
     const commands = database === 0 ? [args] : [selectCommand(database), args];
     const watched = this.transaction.watchedStampsFor(keys);
-    return this.#run({ commands, keys, resp3: this.resp3, watched, aclScope }, (result) => {
+    return this.#run({ commands, keys, resp3: this.resp3, watched, aclScope, observer: withdrawal }, (result) => {
       if (result.hasWatchedKeyChanged) this.transaction.invalidateWatch();
       return postProcessReply(command, result.replies().at(-1));
     });
+  }
+
+  createWithdrawal(): Withdrawal {
+    return this.#store.createWithdrawal();
   }
 
   runInStateMachine(request: RedisRequest): Promise<RedisResult> {
@@ -178,14 +183,15 @@ export class Session implements Subscriber {
   #run<T>(request: RedisRequest, onResult: (result: RedisResult) => T | Promise<T>): Promise<T> {
     const { caller, connection, sequence } = this;
     // The fields are listed because spreading the request is several times slower.
-    const { commands, keys, resp3, watched, ifUnchanged, aclScope } = request;
+    const { commands, keys, resp3, watched, ifUnchanged, aclScope, observer } = request;
     const bytes = encodedBytes(commands) + (aclScope ? encodedBytes([aclScope.read, aclScope.write]) : 0);
     const fairShare = caller?.fairShare;
     const schedule: RedisRequest['schedule'] =
       fairShare && ((execution) => this.#scriptQueues.get(fairShare, execution).run(execution, connection));
     const onWork = (work: number): void => caller?.chargeWork(work);
     this.#trackReplicatingBytes(bytes);
-    return this.#store.run({ commands, keys, resp3, watched, ifUnchanged, aclScope, sequence, schedule, onWork }).then(
+    const sequenced = { commands, keys, resp3, watched, ifUnchanged, aclScope, observer, sequence, schedule, onWork };
+    return this.#store.run(sequenced).then(
       (result) => {
         this.#trackReplicatingBytes(-bytes);
         if (result.hasFlushed) caller?.recordEvent(flushEvent(/* isConfirmed */ true));

@@ -5,6 +5,7 @@ import { resolveRange } from '../../client/range.js';
 import type { RedisRequest } from '../../client/redis/request.js';
 import type { RedisResult } from '../../client/redis/result.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
+import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
 import type { WatchKey } from './wait-queues.js';
@@ -50,6 +51,10 @@ export class RedisStore extends KeyValueClient {
 
   createSequence(): RequestSequence {
     return this.#extension.redis.createSequence();
+  }
+
+  createWithdrawal(): Withdrawal {
+    return this.#extension.redis.createWithdrawal();
   }
 
   run(request: RedisRequest): Promise<RedisResult> {

@@ -81,7 +81,7 @@ impl<'a> CommandDispatcher<'a> {
         }
         let mut commands = batch.commands();
         let mut revision = first_revision;
-        let mut halted_runs = HaltedRuns::new(self.group_keyspace);
+        let mut halted_runs = HaltedRuns::new(self.group_keyspace, batch);
         while let Some(command) = commands.next() {
             self.data.budget.begin_command();
             let first_write_index = self.data.overlay.writes().len();
@@ -101,6 +101,7 @@ impl<'a> CommandDispatcher<'a> {
                 .capture_page_edits(self.data.pages, first_page_edit)?;
             revision += 1;
         }
+        halted_runs.save(self.group_rows);
         Ok(())
     }
 
@@ -118,18 +119,16 @@ impl<'a> CommandDispatcher<'a> {
         // Without a session, only some replicas know the request's status.
         let run = run_id(command).filter(|_| batch.session != 0);
         let is_follower = command.flags & flag::FOLLOWER != 0;
-        let is_halted =
-            |run| halted_runs.contains(&mut self.data, self.group_rows, run, is_follower);
-        if run.map_or(Ok(false), is_halted)? {
+        let is_halted = |run| halted_runs.contains(&mut self.data, self.group_rows, run);
+        if run.filter(|_| is_follower).map_or(Ok(false), is_halted)? {
             sub_commands
                 .take(command.sub_command_count.into())
                 .for_each(drop);
             self.results.push_outcome(Outcome::rejected(RETRY_LATER));
-            return Ok(());
-        }
-        match batch.cross_shard {
-            true => self.execute_cross_shard(command, sub_commands, revision)?,
-            false => self.execute_command(command, sub_commands, revision, None)?,
+        } else if batch.cross_shard {
+            self.execute_cross_shard(command, sub_commands, revision)?;
+        } else {
+            self.execute_command(command, sub_commands, revision, None)?;
         }
         match (run, self.results.last_status()) {
             (Some(run), Some(RETRY_LATER)) => {

@@ -12,6 +12,7 @@ use super::apply_state::ApplyState;
 use super::commands::CommandDispatcher;
 use super::cost::{CallLimits, CostBudget};
 use super::delete_range::RangeScanner;
+use super::halted_runs::remove_halted_runs;
 use super::idempotency::Lookup;
 use super::redis::estimate_redis_cost;
 use super::results::{Outcome, RETRY_LATER, ResultBuilder};
@@ -375,9 +376,10 @@ impl<'a> Executor<'a> {
             // must present the same `secret`.
             if batch.register {
                 let sessions_max = self.limits.sessions_max;
-                self.state
-                    .sessions
-                    .register(sessions_max, revision, batch.secret);
+                let sessions = &mut self.state.sessions;
+                for evicted in sessions.register(sessions_max, revision, batch.secret) {
+                    remove_halted_runs(&mut self.state.group_rows, evicted);
+                }
             } else {
                 let wants_results = self.mode.wants_results;
                 self.dispatcher().execute(batch, revision, wants_results)?;

@@ -1,94 +1,132 @@
 //! Keeps Redis requests from overtaking a postponed one. The requests that a connection has in
 //! flight form a *run* with a random id. Once one of them gets `RETRY_LATER`, the run is *halted*,
 //! and its later requests get that status too. `ts/client/redis/sequence.ts` then submits them all
-//! again in a new run. The requests of other connections are not affected.
+//! again in a new run. Each client session has a row with its own halted runs:
 //!
 //! ```text
-//! suffix                        bytes
-//! "sh" first byte of the id     the ids of the latest halted runs, newest first
+//! suffix               bytes
+//! "p" session u64 BE   n × (run id, sequence u64 LE of the last batch that postponed a request)
 //! ```
 //!
 //! SAFETY: a halted run is remembered while its requests are in flight.
-//! Assumes: meanwhile, fewer than `ROW_RUNS_MAX` other runs with the same first byte halt. That
-//!          takes about 16,000 halts, because ids are random and secret. A hostile native client can
-//!          cause that many (docs/explanation/limitations.md).
-//! Tested:  test/redis/requests.test.ts
+//! Why:     an entry is dropped only when the client has acknowledged its batch, or together with
+//!          its session, which then applies nothing more. A run that finds the row full is recorded
+//!          as `ALL_RUNS`. That postpones more requests than necessary, but never the first request
+//!          of a run, so every connection still makes progress.
+//! Assumes: the client adds no request to a batch once it knows that the run is halted.
+//! Tested:  test/redis/halted-runs.test.ts
+
+use std::collections::BTreeMap;
 
 use super::overlay::Overlay;
 use super::redis_payload::RunId;
 use super::staged_data::StagedData;
+use crate::bytes::u64_at;
+use crate::command::BatchView;
 use crate::store::StoreError;
-use crate::store::db::keys::group_prefix;
+use crate::store::db::keys::{HALTED_RUNS_TAG, group_prefix};
 
-const ROW_RUNS_MAX: usize = 64;
-const ROW_BYTES_MAX: usize = ROW_RUNS_MAX * size_of::<RunId>();
+/// A row may have an entry for `ALL_RUNS` in addition.
+const RUNS_MAX: usize = 256;
+const ALL_RUNS: RunId = [0; 8];
+const ENTRY_BYTES: usize = 16;
 
-/// Accesses the rows for one client batch. The work is small and constant, and is not charged.
+/// The halted runs of the session of one client batch, which reads and writes the row at most once.
 pub(super) struct HaltedRuns {
     group_keyspace: u32,
-    /// The run that was checked last, and whether it is halted.
-    last: Option<(RunId, bool)>,
+    session: u64,
+    sequence: u64,
+    acknowledged: u64,
+    /// `None` until the row is needed.
+    entries: Option<BTreeMap<RunId, u64>>,
+    has_changed: bool,
 }
 
 impl HaltedRuns {
-    pub fn new(group_keyspace: u32) -> HaltedRuns {
+    pub fn new(group_keyspace: u32, batch: &BatchView<'_>) -> HaltedRuns {
         HaltedRuns {
             group_keyspace,
-            last: None,
+            session: batch.session,
+            sequence: batch.sequence,
+            acknowledged: batch.acknowledged,
+            entries: None,
+            has_changed: false,
         }
     }
 
-    /// `is_follower` is false if no earlier request of the run was in flight, which saves the read.
     pub fn contains(
         &mut self,
         data: &mut StagedData<'_>,
         rows: &mut Overlay,
         run: RunId,
-        is_follower: bool,
     ) -> Result<bool, StoreError> {
-        let is_halted = match self.last {
-            Some((last, is_halted)) if last == run => is_halted,
-            _ if !is_follower => false,
-            _ => self
-                .read(data, rows, run)?
-                .chunks(run.len())
-                .any(|id| id == run),
-        };
-        self.last = Some((run, is_halted));
-        Ok(is_halted)
+        let entries = self.load(data, rows)?;
+        Ok(entries.contains_key(&run) || entries.contains_key(&ALL_RUNS))
     }
 
+    /// Called for every postponed request, because the client may have given up on the first one.
     pub fn insert(
         &mut self,
         data: &mut StagedData<'_>,
         rows: &mut Overlay,
         run: RunId,
     ) -> Result<(), StoreError> {
-        let mut ids = [&run[..], &self.read(data, rows, run)?].concat();
-        ids.truncate(ROW_BYTES_MAX);
-        rows.put(&row_key(run), /* revision */ 0, &ids);
-        self.last = Some((run, true));
+        let sequence = self.sequence;
+        let entries = self.load(data, rows)?;
+        let fits = entries.len() < RUNS_MAX || entries.contains_key(&run);
+        entries.insert(if fits { run } else { ALL_RUNS }, sequence);
+        self.has_changed = true;
         Ok(())
     }
 
-    fn read(
-        &self,
+    pub fn save(self, rows: &mut Overlay) {
+        let (Some(entries), true) = (self.entries, self.has_changed) else {
+            return;
+        };
+        let fields: Vec<[u8; 8]> = entries
+            .into_iter()
+            .flat_map(|(run, sequence)| [run, sequence.to_le_bytes()])
+            .collect();
+        match fields.as_flattened() {
+            [] => remove_halted_runs(rows, self.session),
+            bytes => rows.put(&row_key(self.session), /* revision */ 0, bytes),
+        }
+    }
+
+    /// Returns the entries whose batches the client has not acknowledged.
+    fn load(
+        &mut self,
         data: &mut StagedData<'_>,
         rows: &mut Overlay,
-        run: RunId,
-    ) -> Result<Vec<u8>, StoreError> {
-        let key = row_key(run);
-        let current = data.fetch(rows.find(&key), group_prefix(self.group_keyspace), &key)?;
-        Ok(current
-            .stored(rows)
-            .map_or(Vec::new(), |row| row.bytes.to_vec()))
+    ) -> Result<&mut BTreeMap<RunId, u64>, StoreError> {
+        if self.entries.is_none() {
+            let key = row_key(self.session);
+            let current = data.fetch(rows.find(&key), group_prefix(self.group_keyspace), &key)?;
+            let bytes = current.stored(rows).map_or(&[][..], |row| row.bytes);
+            data.budget.charge_call(2 * bytes.len());
+            let entries: BTreeMap<_, _> = bytes
+                .chunks_exact(ENTRY_BYTES)
+                .map(|entry| (u64_at(entry, 0).to_le_bytes(), u64_at(entry, 8)))
+                .filter(|&(_, sequence)| sequence > self.acknowledged)
+                .collect();
+            self.has_changed = entries.len() * ENTRY_BYTES < bytes.len();
+            self.entries = Some(entries);
+        }
+        Ok(self.entries.get_or_insert_default())
     }
 }
 
-fn row_key(run: RunId) -> [u8; 3] {
-    [b's', b'h', run[0]]
+pub(super) fn remove_halted_runs(rows: &mut Overlay, session: u64) {
+    rows.delete(&row_key(session), /* revision */ 0);
+}
+
+fn row_key(session: u64) -> [u8; 9] {
+    let mut key = [HALTED_RUNS_TAG; 9];
+    key[1..].copy_from_slice(&session.to_be_bytes());
+    key
 }
 
 pub(in crate::store) fn is_valid_halted_runs_row(suffix: &[u8], bytes: &[u8]) -> bool {
-    matches!(suffix, [b's', b'h', _]) && bytes.len() <= ROW_BYTES_MAX
+    matches!(suffix, [HALTED_RUNS_TAG, session @ ..] if session.len() == 8)
+        && bytes.len() <= (RUNS_MAX + 1) * ENTRY_BYTES
 }

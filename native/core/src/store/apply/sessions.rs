@@ -329,24 +329,27 @@ impl Sessions {
     }
 
     /// Creates a session. `id` is the revision of the command that registers it. If there are
-    /// already `sessions_max` sessions, evicts the least recently used one.
+    /// already `sessions_max` sessions, evicts the least recently used one. Returns the evicted ids.
     ///
     /// All replicas must evict the same session, although they write to RocksDB at different times
     /// and so have different sessions staged. They do, because `evict` always finds the lowest
     /// `last_used`, which depends only on the log.
-    pub fn register(&mut self, sessions_max: usize, id: u64, secret: u64) {
+    pub fn register(&mut self, sessions_max: usize, id: u64, secret: u64) -> Vec<u64> {
+        let mut evicted = Vec::new();
         while self.live_count >= sessions_max {
-            self.evict();
+            evicted.push(self.evict());
         }
         self.live_count += 1;
         let session = self.insert(id);
         session.secret_hash = hash_secret(secret);
         session.last_used = id;
+        evicted
     }
 
     /// Evicts the least recently used session. Using a session stages it, so an unstaged session is
     /// always older than a staged one.
-    fn evict(&mut self) {
+    fn evict(&mut self) -> u64 {
+        self.live_count -= 1;
         let oldest_unstaged = self
             .by_last_used
             .range(self.eviction_cursor..)
@@ -355,6 +358,7 @@ impl Sessions {
             Some((last_used, id)) => {
                 self.eviction_cursor = last_used + 1;
                 self.insert(id).evicted = true;
+                id
             }
             None => {
                 // Every session is staged.
@@ -365,9 +369,9 @@ impl Sessions {
                 let oldest = candidates.min_by_key(|(_, session)| session.last_used);
                 let (index, _) = oldest.expect("a full table has a session to evict");
                 self.save_and_get_mut(index).evicted = true;
+                self.staged[index as usize].id
             }
         }
-        self.live_count -= 1;
     }
 
     /// Stages a copy of the table's session, or a new session if the table has none.

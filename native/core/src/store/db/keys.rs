@@ -27,7 +27,7 @@
 //!              "r" session u64, sequence u64     the results of one client batch, for retries
 //!              "i" …                             the idempotency table (`apply/idempotency.rs`)
 //!              "sd", "ss" digest                 stored Lua scripts (`apply/scripts.rs`)
-//!              "sh" byte                         halted runs (`apply/halted_runs.rs`)
+//!              "p" session u64                   halted runs (`apply/halted_runs.rs`)
 //!              "users"                           the cluster's user accounts, as a value (above)
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family
@@ -52,6 +52,7 @@ pub(in crate::store) const KIND_TIMER: u8 = 4;
 pub(in crate::store) const KIND_PAGE: u8 = 6;
 
 pub(in crate::store) const SESSION_ROW_TAG: u8 = b'h';
+pub(in crate::store) const HALTED_RUNS_TAG: u8 = b'p';
 pub(in crate::store) const SESSION_RESULT_TAG: u8 = b'r';
 pub(in crate::store) const IDEMPOTENCY_TOTALS_KEY: &[u8] = b"idempotency";
 pub(in crate::store) const EVENTS_KEY: &[u8] = b"events";

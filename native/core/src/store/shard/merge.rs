@@ -13,8 +13,8 @@ use super::published::PublishedGroups;
 use crate::store::apply::idempotency::queue_row_range_from;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
-    METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG, data_prefix, group_prefix,
-    log_base_key, state_key, tagged_row_range,
+    HALTED_RUNS_TAG, METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG,
+    data_prefix, group_prefix, log_base_key, state_key, tagged_row_range,
 };
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
@@ -127,7 +127,7 @@ fn shards_in_order(published: &PublishedGroups) -> Vec<(u32, KeyRange)> {
 ///          would accept its retry as new. It may also report a write that the data lacks.
 /// Tested:  tests/engine/merge.rs
 fn delete_sessions(database: &Database, merged: &StagedState) -> Result<(), StoreError> {
-    for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG] {
+    for tag in [SESSION_ROW_TAG, SESSION_RESULT_TAG, HALTED_RUNS_TAG] {
         let (from, end) = tagged_row_range(merged.group_keyspace.id(), tag);
         database.delete_rows(&from, &end)?;
     }

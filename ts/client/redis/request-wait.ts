@@ -1,0 +1,69 @@
+// Enforces the timeout and the abort signal of a `redis()` call while no write carries its request: while it waits for
+// the user's ACL scope, for its sequence, or for other retries of its script. Each write enforces both by itself.
+import { EraftError, type Outcome } from '../../base/errors.js';
+import { abortError, Call, type CallLocation, type PendingCalls } from '../call.js';
+import type { WriteCall } from '../writes/call.js';
+import type { RequestObserver } from './request.js';
+
+class WaitingCall extends Call {
+  withdraw(): Outcome {
+    return 'not-applied';
+  }
+
+  timeoutError(): EraftError {
+    return new EraftError(
+      'ERAFT_UNAVAILABLE',
+      'the command timed out waiting for earlier requests of this client; nothing was changed. Retry it',
+    );
+  }
+}
+
+export interface RequestWaitOptions {
+  /** The timeout restarts when this queue advances. */
+  readonly queue: CallLocation;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+  readonly reject: (error: unknown) => void;
+}
+
+export class RequestWait implements RequestObserver {
+  readonly #pending: PendingCalls;
+  readonly #options: RequestWaitOptions;
+  #deadline: number;
+  #call: WaitingCall | undefined;
+  /** Set once the caller has been told that nothing was changed. */
+  #error: unknown;
+
+  constructor(pending: PendingCalls, now: number, options: RequestWaitOptions) {
+    this.#pending = pending;
+    this.#options = options;
+    this.#deadline = now + options.timeoutMs;
+  }
+
+  onWait(): void {
+    if (this.#call !== undefined) return;
+    const { queue, timeoutMs, signal, reject } = this.#options;
+    this.#call = new WaitingCall(this.#deadline, (error) => {
+      this.#error = error;
+      reject(error);
+    });
+    this.#call.location = queue;
+    this.#call.queueTimeoutMs = timeoutMs;
+    this.#pending.add(this.#call, signal);
+    if (signal?.aborted) this.#pending.reject(this.#call, abortError(signal, 'not-applied'));
+  }
+
+  onSubmit(write: WriteCall): void {
+    if (this.#error !== undefined) throw this.#error;
+    this.end();
+    write.deadline = this.#deadline;
+  }
+
+  end(): void {
+    if (this.#call === undefined) return;
+    this.#call.extendDeadline();
+    this.#deadline = this.#call.deadline;
+    this.#pending.settle(this.#call);
+    this.#call = undefined;
+  }
+}
