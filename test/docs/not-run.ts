@@ -79,7 +79,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (name, nameInPath) => assert.equal(name ?? nameInPath, packageJson.name),
   },
   {
-    pattern: /^npm install (?:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
+    pattern: /^npm install (?:github:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
     reason: 'it needs GitHub or a registry',
     check(name, versionSpec) {
       assert.ok(name in packageJson.peerDependencies);

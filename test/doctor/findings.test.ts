@@ -137,6 +137,10 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
   ['critical tls-failed', diagnose(clusterStatus(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-unhealthy', diagnoseWith({ role: 'identityMismatch' }, peer({ refused: 'no' }))],
+  [
+    'ok servers-differ',
+    diagnoseWith({ httpBackend: { kind: 'uws', reason: 'a' } }, { httpBackend: { kind: 'ws', reason: 'b' } }),
+  ],
   ['ok versions-differ', diagnoseWith({ version: '2' })],
   ['warning network-slow', diagnoseWith(peer({ id: 2, connected: true }), SLOW_LINK_TO_1, SLOW_LINK_TO_1)],
   ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],

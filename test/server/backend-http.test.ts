@@ -8,6 +8,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { BackendRequest, BackendResponse } from '../../ts/server/backends/backend.js';
 import { openBackend } from '../../ts/server/backends/open-backend.js';
+import { unsupportedRuntimeReason } from '../../ts/server/backends/uws-loader.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import {
   BACKEND_OPTIONS,
@@ -24,6 +25,13 @@ test('auto selects uWebSockets.js when it can be loaded', async () => {
   const backend = await openBackend('auto', BACKEND_OPTIONS, handlers, SILENT_LOGGER);
   assert.equal(backend.kind, 'uws');
   await backend.close();
+});
+
+test('uWebSockets.js is not loaded on Bun, Deno or musl', () => {
+  assert.match(unsupportedRuntimeReason({ node: '22', bun: '1' }, '') ?? '', /Bun/);
+  assert.match(unsupportedRuntimeReason({ node: '22', deno: '2' }, '') ?? '', /Deno/);
+  assert.match(unsupportedRuntimeReason({ node: '22' }, '/lib/ld-musl-x86_64.so.1') ?? '', /musl/);
+  assert.equal(unsupportedRuntimeReason({ node: '22' }, '/usr/lib/libc.so.6'), undefined);
 });
 
 for (const backendKind of HTTP_BACKENDS) {

@@ -102,7 +102,13 @@ export class SimulatedListeners {
     const stopListening = (): void => {
       this.httpPort = undefined;
     };
-    return { kind: 'ws', port: PORT, stopListening, close: async () => stopListening() };
+    return {
+      kind: 'ws',
+      reason: 'the server is simulated',
+      port: PORT,
+      stopListening,
+      close: async () => stopListening(),
+    };
   }
 
   #runDeferred(): void {

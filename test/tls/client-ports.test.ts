@@ -75,10 +75,9 @@ for (const server of HTTP_BACKENDS) {
     const { body } = await httpGet(address, '/metrics', { tls: { ca }, timeoutMs });
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(expiry) / 1_000}$`, 'm'));
 
-    // uWebSockets.js closes the connection without a response, so the client retries until its timeout.
-    const connecting = Client.connect(address, { timeoutMs: server === 'uws' ? 5_000 : timeoutMs });
-    const plaintextError = await rejectionMessage(connecting, server === 'uws' ? 'ERAFT_UNAVAILABLE' : 'ERAFT_TLS');
-    assertGolden(`client: no TLS, ${server}`, plaintextError);
+    await assertConnectRejected(address, undefined, 'client: no TLS');
+    assert.match((await httpGet(address, '/health', { timeoutMs })).body, /^ERAFT_TLS: /);
+    assert.equal((await client.status()).nodes[0]?.httpBackend?.kind, server);
     assert.doesNotMatch(await sendAndReadReply(address, undefined, getRequest('/v1/kv/a')), /200/);
     assertGolden('port: no TLS', clientRejectionReason(await sendAndReadReply(redisAddress, undefined, 'GET a\r\n')));
     // Idle connections must not prevent the store from closing.

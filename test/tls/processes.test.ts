@@ -12,7 +12,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
-import { clientRejectionReason, peerRejectionReason } from './rejections.js';
+import { peerRejectionReason } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const IDS = [1, 2, 3];
@@ -105,7 +105,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
       const plaintextResponse = (port: number): Promise<string> =>
         sendAndReadReply(`127.0.0.1:${port}`, undefined, 'hello');
       for (const id of IDS) {
-        assertGolden('client port', clientRejectionReason(await plaintextResponse(portOf(id))));
+        await assert.rejects(Client.connect(`127.0.0.1:${portOf(id)}`, { timeoutMs: 60_000 }), { code: 'ERAFT_TLS' });
         assertGolden('peer port', peerRejectionReason(await plaintextResponse(portOf(id + 3))));
       }
     } finally {

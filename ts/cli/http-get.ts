@@ -4,6 +4,7 @@ import { get, type IncomingMessage } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { loadTls } from '../tls/load.js';
 import type { ClientTlsOptions } from '../tls/options.js';
+import { requiresTls, TLS_REQUIRED_MESSAGE } from '../tls/probe.js';
 import { parseHostPort } from '../transport/address.js';
 
 export interface HttpGetOptions {
@@ -31,6 +32,13 @@ export async function httpGet(
     ...(tls === undefined ? { agent: false } : { createConnection: () => tls.connect(address) }),
   });
   request.on('error', () => undefined); // an error after the response has started is thrown when the body is read
-  const [response] = (await once(request, 'response')) as [IncomingMessage];
-  return { status: response.statusCode ?? 0, body: await text(response) };
+  try {
+    const [response] = (await once(request, 'response')) as [IncomingMessage];
+    return { status: response.statusCode ?? 0, body: await text(response) };
+  } catch (error) {
+    const mayRequireTls = tls === undefined && (error as NodeJS.ErrnoException).code === 'ECONNRESET';
+    if (!mayRequireTls || !(await requiresTls(address.host, address.port, options.timeoutMs))) throw error;
+    // The response that a node with the `ws` backend sends.
+    return { status: 403, body: `ERAFT_TLS: ${TLS_REQUIRED_MESSAGE}\n` };
+  }
 }

@@ -8,7 +8,7 @@ import type { ClusterStatus } from '../proto/status.js';
 
 export type { Bytes } from '../base/bytes.js';
 export type { CollectionType } from '../proto/collection-type.js';
-export type { ClusterStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/status.js';
+export type { ClusterStatus, HttpBackendStatus, NodeRole, NodeStatus, PeerStatus } from '../proto/status.js';
 
 /**
  * Maps the name of each built-in encoding to the type of its keys or values.

@@ -12,6 +12,7 @@ import { checkCertificates } from './certificates.js';
 import { checkConsistency } from './consistency.js';
 import type { Check, CheckInput, Finding, Probe, Severity } from './finding.js';
 import { checkGroups, checkNodes } from './groups.js';
+import { checkHttpBackends } from './http-backends.js';
 import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
 
 /** The order matters: findings of equal severity are listed in the order of their checks. */
@@ -24,6 +25,7 @@ const CHECKS = {
   addresses: checkAddresses,
   clocks: checkClocks,
   files: checkOpenFiles,
+  servers: checkHttpBackends,
   versions: checkVersions,
 } satisfies Record<string, Check>;
 const SEVERITIES: readonly Severity[] = ['critical', 'warning', 'note'];

@@ -446,9 +446,9 @@ export class KvService implements MultiRaftService {
     this.#leaders.refreshAddresses();
   }
 
-  /** Sets a function whose result is merged into this node's status. */
-  setExtraStatusFields(fields: () => object): void {
-    this.#statusCollector.setExtraFields(fields);
+  /** Sets a listener's function whose result is merged into this node's status. */
+  setExtraStatusFields(listener: 'http' | 'redis', fields: () => object): void {
+    this.#statusCollector.setExtraFields(listener, fields);
   }
 
   /**

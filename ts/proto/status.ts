@@ -113,6 +113,8 @@ export interface NodeStatus {
   readonly labels?: Readonly<Record<string, string>>;
   /** The address of the node's Redis listener. Absent if it has none. */
   readonly redisAddress?: string;
+  /** The library that serves HTTP and WebSocket clients. Absent if the node has no listener for them. */
+  readonly httpBackend?: HttpBackendStatus;
   /** The state of the node's certificates. Absent if TLS is disabled. */
   readonly tls?: TlsStatus;
   /** Present if access control is enabled. */
@@ -132,6 +134,14 @@ export interface NodeStatus {
   readonly clockAheadMs?: number;
   /** Newer versions of eraft may report additional fields. */
   readonly [field: string]: unknown;
+}
+
+/** The HTTP backend that accepts a node's new client connections. */
+export interface HttpBackendStatus {
+  /** `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package. */
+  readonly kind: 'uws' | 'ws';
+  /** Why the node uses this backend. The wording may change between versions. */
+  readonly reason: string;
 }
 
 /** One shard, as it appears in the cluster status and in the response to `GET /v1/cluster/shards`. */

@@ -68,8 +68,8 @@ export interface ServedService extends FrameHandler, NodeView {
   readonly eventLog: Pick<EventLog, 'list'>;
   /** Resumes the reads that were postponed because their clients had not yet consumed earlier responses. */
   resumeReads(): void;
-  /** Registers a function that returns additional fields for the node's status. A later call replaces the function. */
-  setExtraStatusFields(fields: () => object): void;
+  /** Sets the function that returns a listener's additional fields for the node's status. */
+  setExtraStatusFields(listener: 'http' | 'redis', fields: () => object): void;
   readonly snapshots: ServedSnapshots;
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or

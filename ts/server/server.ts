@@ -18,6 +18,7 @@ import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { LocalTransport } from '../client/local-transport.js';
 import { SOCKET_PATH } from '../client/transport/endpoints.js';
+import type { HttpBackendStatus } from '../proto/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import { formatHostPort, isLoopback } from '../transport/address.js';
 import type { BackendHandlers, HttpBackend } from './backends/backend.js';
@@ -28,7 +29,7 @@ import { createHandlers, HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from './limits.js';
 import { renderMetrics } from './metrics.js';
-import type { ServedNode } from './node-interface.js';
+import type { ServedNode, ServedService } from './node-interface.js';
 import type { RedisAddresses, RedisServer } from './redis/server.js';
 import { TrendRecorder } from './trend-recorder.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
@@ -92,6 +93,8 @@ export class Server implements AsyncDisposable {
   #kv: KeyValue | undefined;
   /** Samples metrics for the charts of the web console. */
   #trendRecorder: TrendRecorder | undefined;
+  /** Removes the callbacks that `#attachBackend` has registered with the node. */
+  #detachBackend: (() => void) | undefined;
   #closed: Promise<void> | undefined;
 
   private constructor(host: string, limits: ServerLimits, logger: Logger, environment?: ServerEnvironment) {
@@ -128,7 +131,7 @@ export class Server implements AsyncDisposable {
       logger,
     );
     instance.#backend = backend;
-    logger.debug('listening for clients', { host, port: backend.port, server: backend.kind });
+    logger.debug('listening for clients', { host, port: backend.port, ...instance.httpBackend });
     try {
       if (redis !== undefined)
         await instance.#openRedis(redis, limits, tls, environment?.unixMs, environment?.createTcpServer);
@@ -168,6 +171,10 @@ export class Server implements AsyncDisposable {
 
   get port(): number {
     return this.#backend?.port ?? 0;
+  }
+
+  get httpBackend(): HttpBackendStatus | undefined {
+    return this.#backend && { kind: this.#backend.kind, reason: this.#backend.reason };
   }
 
   /** The listening address as host:port. */
@@ -215,11 +222,24 @@ export class Server implements AsyncDisposable {
       () => trend.points,
       readMetrics,
     );
+    this.#attachBackend(service);
     this.#http.attach(service, service.access, handlers);
     this.#hub.attach(service, service.access);
     this.#redis?.attach(service);
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
+  }
+
+  /** Adds the HTTP backend to the node's status, and keeps the backend informed about certificate users. */
+  #attachBackend(service: ServedService): void {
+    const { access } = service;
+    access.onUsersChanged = () => this.#backend?.setHasCertificateUsers?.(access.hasCertificateUsers());
+    access.onUsersChanged();
+    service.setExtraStatusFields('http', () => ({ httpBackend: this.httpBackend }));
+    this.#detachBackend = () => {
+      access.onUsersChanged = undefined;
+      service.setExtraStatusFields('http', () => ({}));
+    };
   }
 
   /**
@@ -243,6 +263,7 @@ export class Server implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
+    this.#detachBackend?.();
     this.#trendRecorder?.stop();
     this.#backend?.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);

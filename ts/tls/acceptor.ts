@@ -9,6 +9,7 @@ import { type Logger, throttledWarn } from '../base/logger.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
+import { TLS_REQUIRED_MESSAGE } from './probe.js';
 
 /** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
 export type ReloadListener = (caRemoved: boolean) => void;
@@ -53,7 +54,7 @@ const PENDING_TIMEOUT_MS = 10_000;
 
 const TLS_REQUIRED_MESSAGES = {
   nodes: 'this port accepts only TLS. Start the node with --tls-ca, --tls-cert and --tls-key (the tls option)',
-  clients: 'this port accepts only TLS. Connect with --tls-ca (the tls option), https:// or rediss://',
+  clients: TLS_REQUIRED_MESSAGE,
 } as const;
 
 /**

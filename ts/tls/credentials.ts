@@ -23,6 +23,8 @@ export interface TlsCredentials {
   readonly nodeId: number;
   /** The earliest expiry in the certificate chain, in milliseconds since the Unix epoch. */
   readonly expiresAt: number;
+  /** True if the chain needs an intermediate that only the CA file contains. node:tls sends it from there. */
+  readonly hasIntermediateInCa: boolean;
 }
 
 const FILE_BYTES_MAX = 4 * MiB;
@@ -108,6 +110,7 @@ export function credentialsFromPem(
     commonName: leaf === undefined ? '' : commonNameOf(leaf.toLegacyObject()),
     nodeId: leaf === undefined ? 0 : certificateNodeId(leaf.toLegacyObject()),
     expiresAt: Math.min(...chain.map(expiryOf)),
+    hasIntermediateInCa: chain.some((certificate) => authorities.includes(certificate) && !isRoot(certificate)),
   };
 }
 

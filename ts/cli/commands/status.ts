@@ -8,6 +8,7 @@ import { formatBytes, formatCount, formatIdList } from '../../base/format.js';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatLastCheck, mismatchFindings } from '../../doctor/consistency.js';
 import { assessGroups } from '../../doctor/group-health.js';
+import { describeHttpBackends } from '../../doctor/http-backends.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
 import { parseClusterStatus } from '../../proto/status.js';
@@ -168,6 +169,10 @@ function splitLimitLines({ shards, splitLimits }: ClusterStatus): string[] {
   return shards && splitLimits ? [formatSplitLimits(splitLimits)] : [];
 }
 
+function serverLines({ nodes }: ClusterStatus): string[] {
+  return describeHttpBackends(nodes).map((description) => `web server: ${description}`);
+}
+
 function readLeaseLines({ readLeaseMs }: ClusterStatus): string[] {
   return readLeaseMs ? [formatReadLease(readLeaseMs)] : [];
 }
@@ -185,7 +190,7 @@ export function formatStatus(status: ClusterStatus): string {
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
   const level = clusterId === '' ? '' : `, feature level ${featureLevel}`;
-  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...consistencyLines(status), ...readLeaseLines(status), ...backupLines(status.backup), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
+  return `${[`${cluster}, ${leader}${level}`, ...formatTable(rows), ...statusWarnings(status), ...serverLines(status), ...consistencyLines(status), ...readLeaseLines(status), ...backupLines(status.backup), ...shardLines(status), ...splitLimitLines(status)].join('\n')}\n`;
 }
 
 /**

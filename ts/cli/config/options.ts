@@ -406,7 +406,7 @@ export const OPTIONS: readonly ServeOption[] = [
     'server',
     choice('auto', 'uws', 'ws'),
     'auto',
-    'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed.',
+    'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed and supports the TLS settings.',
   ),
   serverOption(
     'connectionsMax',

@@ -60,6 +60,8 @@ export async function runNode(
     peers: config.peerListen ?? 'none',
     ...(config.redis && { redis: server.redisAddress }),
     ...(config.tls && { tls: config.tls.optional ? 'optional' : 'required' }),
+    httpBackend: server.httpBackend?.kind,
+    httpBackendReason: server.httpBackend?.reason,
     dataDir,
     isNew,
     pollMicros,

@@ -8,9 +8,11 @@
 // validates the server's frames.
 import { randomBytes, randomInt } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
+import { EraftError } from '../../base/errors.js';
 import { describeNetworkError } from '../../base/network-errors.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
 import { describeTlsError } from '../../tls/error-messages.js';
+import { requiresTls, TLS_REQUIRED_MESSAGE } from '../../tls/probe.js';
 import type { TlsContext } from '../../tls/tls.js';
 import {
   buildUpgradeRequest,
@@ -58,6 +60,7 @@ const QUEUED_BYTES_MAX = 64 * 1024;
 
 /** How long to wait for the server to close its side before the socket is destroyed. */
 const CLOSE_TIMEOUT_MS = 250;
+const TLS_PROBE_TIMEOUT_MS = 1_000;
 const CLOSE_NORMAL = 1000;
 
 type State = 'dialling' | 'open' | 'closed';
@@ -106,10 +109,25 @@ export class WebSocketClient implements MessageSink {
     this.#socket.on(readyEvent, () =>
       this.#socket.write(buildUpgradeRequest(address, path, this.#handshakeKey, options.token), 'latin1'),
     );
-    this.#socket.on('error', (error) =>
-      this.#reportClosed(describeTlsError(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
-    );
-    this.#socket.on('close', () => this.#reportClosed(this.#earlyCloseHint() ?? 'the connection was closed'));
+    this.#socket.on('error', (error) => this.#onDisconnected(target, error));
+    this.#socket.on('close', () => this.#onDisconnected(target));
+  }
+
+  #onDisconnected({ host, port }: { host: string; port: number }, error?: Error): void {
+    if (this.#state === 'closed') return;
+    const hint = this.#earlyCloseHint(error);
+    const reason = error
+      ? (describeTlsError(error) ?? hint ?? describeNetworkError(error))
+      : (hint ?? 'the connection was closed');
+    if (hint === undefined || this.#isEncrypted || this.#handshakeResponse.length > 0) {
+      this.#reportClosed(reason, error);
+      return;
+    }
+    this.#markClosed();
+    void requiresTls(host, port, TLS_PROBE_TIMEOUT_MS).then((isRequired) => {
+      if (isRequired) this.#reportClosed(TLS_REQUIRED_MESSAGE, new EraftError('ERAFT_TLS', TLS_REQUIRED_MESSAGE));
+      else this.#reportClosed(reason, error);
+    });
   }
 
   /**

@@ -22,6 +22,12 @@ import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
  */
 export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'ipc';
 
+/**
+ * Replaces the name in a client certificate if the listener has requested none, although the client may need one. A
+ * real name is never empty.
+ */
+export const CERTIFICATE_NOT_REQUESTED = '';
+
 export interface Credentials {
   /** The user name. Empty if the caller presents only a token. */
   readonly user: string;
@@ -162,8 +168,13 @@ export class AccessControl {
   readonly #audit: AuditLog;
   /** The callers whose access can expire or be revoked. */
   readonly #revocableCallers = new Set<Caller>();
+  /** Returns whether any user may authenticate with a certificate, or undefined until the users are loaded. */
+  readonly hasCertificateUsers: () => boolean | undefined;
+  /** Set by the server. Called after users or tokens have changed. */
+  onUsersChanged: (() => void) | undefined;
 
-  constructor(policy: AccessPolicy, audit: AuditLog) {
+  constructor(policy: AccessPolicy, audit: AuditLog, hasCertificateUsers: () => boolean | undefined = () => false) {
+    this.hasCertificateUsers = hasCertificateUsers;
     this.#policy = policy;
     this.#audit = audit;
   }
@@ -176,6 +187,11 @@ export class AccessControl {
    */
   authenticate(connection: ConnectionInfo, previousCaller?: Caller): Caller | EraftError {
     const { protocol, credentials, socket } = connection;
+    if (credentials?.certificate === CERTIFICATE_NOT_REQUESTED)
+      return new EraftError(
+        'ERAFT_UNAVAILABLE',
+        'the request has no token, and this connection cannot carry a client certificate. Retry on a new connection',
+      );
     const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
     if (EraftError.is(identity)) {
       if (credentials !== undefined) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);

@@ -68,6 +68,11 @@ export class Accounts {
     return this.#byName !== undefined && !this.#mayBeOutdated();
   }
 
+  /** Undefined until the user table has been loaded. */
+  get hasCertificateUsers(): boolean | undefined {
+    return this.#byName && [...this.#byName.values()].some(({ rights }) => rights.certificate);
+  }
+
   get hasAdministrator(): boolean {
     return this.#rootHash !== undefined || [...(this.#byName?.values() ?? [])].some(({ rights }) => rights.admin);
   }

@@ -87,6 +87,7 @@ export class UserHandler {
     this.access = new AccessControl(
       accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
       new AuditLog(logger, clock, deps.recordEvent),
+      accounts && (() => accounts.hasCertificateUsers),
     );
     this.#deps = deps;
     this.#refresher =

@@ -43,8 +43,8 @@ interface StatusCollectorDeps {
  * the Raft group to which all nodes belong.
  */
 export class StatusCollector {
-  /** Returns additional status fields, which the server supplies. */
-  #extraFields: () => object = () => ({});
+  /** The functions with which the server's listeners supply additional status fields. */
+  readonly #extraFields: { http?: () => object; redis?: () => object } = {};
   readonly #deps: StatusCollectorDeps;
   /** The rounds in flight, by whether they include `shardUsage`. */
   readonly #collections = new Map<boolean, { readonly deadline: number; readonly result: Promise<ClusterStatus> }>();
@@ -53,8 +53,8 @@ export class StatusCollector {
     this.#deps = deps;
   }
 
-  setExtraFields(fields: () => object): void {
-    this.#extraFields = fields;
+  setExtraFields(listener: 'http' | 'redis', fields: () => object): void {
+    this.#extraFields[listener] = fields;
   }
 
   /** A peer or a direct client gets only this node's status. Other clients get the status of all nodes. */
@@ -103,7 +103,8 @@ export class StatusCollector {
       ...problem,
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
-      ...this.#extraFields(),
+      ...this.#extraFields.http?.(),
+      ...this.#extraFields.redis?.(),
       peers: this.#peerStatuses(),
     };
   }

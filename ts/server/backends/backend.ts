@@ -44,7 +44,7 @@ export interface BackendRequest {
   readonly path: string;
   /** The query string without the question mark, or an empty string. */
   readonly query: string;
-  /** The common name of the client's verified certificate. */
+  /** The common name of the client's verified certificate, or `CERTIFICATE_NOT_REQUESTED`. */
   readonly certificate?: string | undefined;
   /** Returns the header with this lower-case name, or an empty string if it is absent. */
   header(name: string): string;
@@ -147,8 +147,13 @@ export interface BackendHandlers {
 }
 
 export interface HttpBackend {
+  /** The library that accepts new connections. */
   readonly kind: BackendKind;
+  /** Why that library is in use, as a clause to follow the word "because". */
+  readonly reason: string;
   readonly port: number;
+  /** Tells the backend whether any user may authenticate with a certificate. Undefined until the users are loaded. */
+  setHasCertificateUsers?(hasUsers: boolean | undefined): void;
   /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void;
   /** Aborts all remaining connections. Idempotent. */

@@ -3,15 +3,11 @@ import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
-import { openUwsBackend } from './uws.js';
+import { UwsBackend } from './uws.js';
+import { loadUws, UwsUnusableError } from './uws-loader.js';
 
-/** `auto` selects uWebSockets.js if it is installed and loads, and node:http with ws otherwise. */
+/** If uWebSockets.js is unusable at startup, `auto` selects node:http with ws, and `uws` fails. */
 export type BackendChoice = 'auto' | 'uws' | 'ws';
-
-/** Imports the backend lazily, because node:http and ws cost megabytes of memory. */
-async function openWsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
-  return (await import('./ws.js')).openWsBackend(options, handlers);
-}
 
 /**
  * Starts listening with the chosen backend.
@@ -24,23 +20,38 @@ export async function openBackend(
   handlers: BackendHandlers,
   logger: Logger,
 ): Promise<HttpBackend> {
-  // `auto` avoids uWebSockets.js in two cases. In a worker thread, the library aborts the whole process when the worker
-  // is terminated. With TLS, the library cannot read client certificates, so merely installing it would lock out the
-  // clients that authenticate with one.
-  if (choice === 'ws' || (choice === 'auto' && (!isMainThread || options.tls !== undefined)))
-    return openWsBackend(options, handlers);
+  // The import is lazy, because node:http and ws cost megabytes of memory.
+  const openWs = async (reason: string) => (await import('./ws.js')).openWsBackend(options, handlers, reason);
+  if (choice === 'ws') return openWs('the server option selects it');
+  // The library aborts the whole process when a worker that has loaded it is terminated.
+  if (choice === 'auto' && !isMainThread) return openWs('uWebSockets.js cannot run in a worker thread');
   try {
-    return await openUwsBackend(options, handlers);
+    return await openUws(options, handlers, logger);
   } catch (error) {
-    // ERAFT_CONFIG means that uWebSockets.js is missing or unusable, so `auto` falls back to the built-in server.
-    if (choice === 'uws' || !(EraftError.is(error) && error.code === 'ERAFT_CONFIG')) throw error;
-    if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_MODULE_NOT_FOUND') {
-      logger.info(
-        'using the built-in web server; for a faster one, see "The web server" in docs/how-to/operate/troubleshoot.md',
-      );
-    } else {
-      logger.warn('using the built-in web server, because uWebSockets.js failed to load', { error });
-    }
-    return openWsBackend(options, handlers);
+    if (!(error instanceof UwsUnusableError)) throw error;
+    if (choice === 'uws') throw unusableChoiceError(error);
+    if (error.cause !== undefined) logger.warn(`using the built-in web server, because ${error.message}`);
+    return openWs(error.message);
   }
+}
+
+async function openUws(options: BackendOptions, handlers: BackendHandlers, logger: Logger): Promise<HttpBackend> {
+  const { tls } = options;
+  const uws = await loadUws();
+  const backend =
+    tls === undefined
+      ? new UwsBackend(uws, options, handlers)
+      : new (await import('./uws-tls.js')).UwsTlsBackend(uws, { ...options, tls }, handlers, logger);
+  await backend.listen();
+  return backend;
+}
+
+function unusableChoiceError({ message, cause }: UwsUnusableError): EraftError {
+  return new EraftError(
+    'ERAFT_CONFIG',
+    `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
+      `  why:  ${message}\n` +
+      '  do:   see "The web server" in docs/how-to/operate/troubleshoot.md, or use the built-in server: --server ws',
+    { cause },
+  );
 }

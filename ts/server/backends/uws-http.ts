@@ -10,6 +10,7 @@ export class UwsBackendRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
+  certificate: string | undefined;
   /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
   readonly hasConflictingLengths: boolean;
   readonly #headers = new Map<string, string>();
@@ -55,8 +56,13 @@ export class UwsBackendRequest implements BackendRequest {
   }
 }
 
-/** Larger bodies are written as the client reads them. Smaller ones may be buffered by uWebSockets.js. */
-const SINGLE_WRITE_BYTES_MAX = 16 * 1024;
+/**
+ * The most that is passed to `write` or `end`, which buffer what the socket does not accept. With the headers, it fits
+ * in the library's cork buffer of 16 KiB. A larger write flushes that buffer, and is lost if the socket is full.
+ */
+const SINGLE_WRITE_BYTES_MAX = 14 * 1024;
+/** The most that is passed to `tryEnd`. With TLS, the library reports no progress until all of it is sent. */
+const BODY_PIECE_BYTES = 64 * 1024;
 /**
  * uWebSockets.js closes a connection after a write has been pending for 10 s, even if the client is reading slowly.
  * Retrying the write at this interval resets that timeout.
@@ -67,6 +73,8 @@ export class UwsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   aborted = false;
   started = false;
+  /** If set, status 503 closes the connection, so that the client retries on a new one. */
+  closesIfUnavailable = false;
   readonly #native: UwsResponse;
   /** True for a HEAD request, whose response has no body. */
   readonly #isHeadRequest: boolean;
@@ -103,7 +111,7 @@ export class UwsBackendResponse implements BackendResponse {
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
     if (this.#isUnwritable) return;
     this.#isHandlerDone = true;
-    const closeConnection = headers.Connection === 'close';
+    const closeConnection = headers.Connection === 'close' || (status === 503 && this.closesIfUnavailable);
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
     if (!this.#isHeadRequest && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
       this.#sendWithBackpressure(status, headers, bytes);
@@ -124,15 +132,15 @@ export class UwsBackendResponse implements BackendResponse {
     let sent = 0;
     // Returns false if the socket did not accept all remaining bytes. uWebSockets.js then calls `onWritable` again.
     const writeMore = (): boolean => {
-      const [accepted, ended] = this.#native.tryEnd(body.subarray(sent), body.length);
-      if (ended) {
-        this.#finish();
-        return true;
+      for (;;) {
+        const [accepted, ended] = this.#native.tryEnd(body.subarray(sent, sent + BODY_PIECE_BYTES), body.length);
+        if (ended) this.#finish();
+        if (this.#isNativeReleased) return true;
+        const offset = this.#native.getWriteOffset();
+        if (offset > sent) this.#lastProgressAt = performance.now();
+        sent = offset;
+        if (!accepted) return false;
       }
-      const offset = this.#native.getWriteOffset();
-      if (offset > sent) this.#lastProgressAt = performance.now();
-      sent = offset;
-      return accepted;
     };
     this.#native.onWritable(() => writeMore());
     this.#native.cork(() => {
@@ -157,9 +165,12 @@ export class UwsBackendResponse implements BackendResponse {
   write(chunk: string | Uint8Array): boolean {
     if (this.#isUnwritable) return true;
     let canWriteMore = true;
-    this.#native.cork(() => {
-      canWriteMore = this.#native.write(chunk);
-    });
+    const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+    for (let start = 0; start < bytes.length; start += SINGLE_WRITE_BYTES_MAX) {
+      this.#native.cork(() => {
+        canWriteMore = this.#native.write(bytes.subarray(start, start + SINGLE_WRITE_BYTES_MAX));
+      });
+    }
     // While the buffer is full, resolve `drained()` periodically anyway, so that the handler writes again. Only a write
     // resets the 10 s timeout of uWebSockets.js, and its result shows whether the buffer has really drained.
     if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());

@@ -1,6 +1,6 @@
 // Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is optional (see
 // `peerDependencies` in package.json), so programs that use eraft must compile without its type definitions.
-import { EraftError } from '../../base/errors.js';
+import { readFile } from 'node:fs/promises';
 import { summarizeLoadError } from '../../base/load-errors.js';
 
 export interface UwsRequest {
@@ -85,7 +85,7 @@ export interface UwsApp {
 export interface Uws {
   App(): UwsApp;
   /** Throws if the certificate or key file is unusable. */
-  SSLApp(options: { cert_file_name: string; key_file_name: string }): UwsApp;
+  SSLApp(options: { cert_file_name: string; key_file_name: string; ssl_ciphers: string }): UwsApp;
   us_listen_socket_close(token: unknown): void;
   us_socket_local_port(token: unknown): number;
   /** The value of `UwsBehavior.compression` that turns compression off. */
@@ -104,27 +104,35 @@ export const LISTEN_EXCLUSIVELY = 1;
  */
 const PACKAGE_NAME = 'uWebSockets.js';
 
+/** Its message is the reason why uWebSockets.js cannot serve. It has a `cause` if the library itself has failed. */
+export class UwsUnusableError extends Error {}
+
 /**
- * @throws EraftError ERAFT_CONFIG if the package is not installed, or has no binary for this Node.js version and
- *   platform.
+ * Returns the reason why the library must not be loaded, if there is one. Its binaries call V8 and glibc directly, and
+ * can crash a process that only emulates those.
+ *
+ * @param memoryMap - The contents of /proc/self/maps, which lists the loaded libraries.
  */
+export function unsupportedRuntimeReason(versions: object, memoryMap: string): string | undefined {
+  if ('bun' in versions) return 'uWebSockets.js does not run on Bun';
+  if ('deno' in versions) return 'uWebSockets.js does not run on Deno';
+  return /\/ld-musl-|musl\/libc\.so/.test(memoryMap)
+    ? 'uWebSockets.js needs glibc, and this system uses musl'
+    : undefined;
+}
+
+/** @throws UwsUnusableError if the package is not installed, or has no binary for this runtime and platform. */
 export async function loadUws(): Promise<Uws> {
-  let module: unknown;
+  // Deno would ask the user for permission to read the file.
+  const memoryMap = 'deno' in process.versions ? '' : await readFile('/proc/self/maps', 'latin1').catch(() => '');
+  const reason = unsupportedRuntimeReason(process.versions, memoryMap);
+  if (reason !== undefined) throw new UwsUnusableError(reason);
   try {
-    module = await import(/* webpackIgnore: true */ /* @vite-ignore */ PACKAGE_NAME);
+    const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ PACKAGE_NAME);
+    return module.default ?? module;
   } catch (cause) {
-    const isMissing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
-    const reason = isMissing
-      ? 'the optional package uWebSockets.js is not installed'
-      : `the installed uWebSockets.js failed to load: ${summarizeLoadError(cause)}`;
-    const advice = isMissing ? 'install it' : 'install a release of it that supports this system';
-    throw new EraftError(
-      'ERAFT_CONFIG',
-      `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
-        `  why:  ${reason}\n` +
-        `  do:   ${advice} (see "The web server" in docs/how-to/operate/troubleshoot.md), or use the built-in server: --server ws`,
-      { cause },
-    );
+    if ((cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND')
+      throw new UwsUnusableError('the optional package uWebSockets.js is not installed');
+    throw new UwsUnusableError(`the installed uWebSockets.js failed to load: ${summarizeLoadError(cause)}`, { cause });
   }
-  return ((module as { default?: unknown }).default ?? module) as Uws;
 }

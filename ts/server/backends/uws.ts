@@ -8,34 +8,23 @@
 // - By default two listeners can share a port, so LISTEN_EXCLUSIVELY is set.
 // - An app's certificate cannot change, so a new app takes over the port while the old one keeps its connections.
 // - The last of two different Content-Length headers wins, so such requests are rejected here.
+// - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
+// - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 import { type AddressInfo, createServer } from 'node:net';
-import { EraftError } from '../../base/errors.js';
-import { isPath } from '../../tls/options.js';
-import type { TlsContext } from '../../tls/tls.js';
-import type { RequestMemory } from '../flow-control.js';
-import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';
-import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
+import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
+import { TlsSendScheduler, UwsConnection } from './uws-connection.js';
 import { statusLine, UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
-import {
-  LISTEN_EXCLUSIVELY,
-  loadUws,
-  type Uws,
-  type UwsApp,
-  type UwsRequest,
-  type UwsResponse,
-  type UwsSocket,
-} from './uws-loader.js';
+import { LISTEN_EXCLUSIVELY, type Uws, type UwsApp, type UwsRequest, type UwsResponse } from './uws-loader.js';
 
 /**
  * The limit on attempts to listen when port 0 (any free port) is requested. An attempt fails if another process takes
  * the port that `probePort` has found.
  */
 const PORT_ATTEMPTS_MAX = 8;
-/** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
-const SEND_DROPPED = 2;
 
 /**
  * Per-socket data. uWebSockets.js makes a shallow copy of this object, so the connection is a field of it: that way,
@@ -45,34 +34,42 @@ interface UserData {
   readonly connection: UwsConnection;
 }
 
-/**
- * @throws EraftError ERAFT_CONFIG if the library does not load; ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be
- *   bound.
- */
-export async function openUwsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
-  const backend = new UwsBackend(await loadUws(), options, handlers);
-  await backend.listen();
-  return backend;
+/** What the backend needs in order to serve TLS. backends/uws-tls.ts provides it. */
+interface TlsHooks {
+  /** Creates an app with the current certificate. */
+  createApp(): UwsApp;
+  /** Returns true if a client without a token may have a certificate that would authenticate it. */
+  mayNeedCertificates(): boolean;
+  onSocketCountChange(): void;
 }
 
-class UwsBackend implements HttpBackend {
+export class UwsBackend implements HttpBackend {
   readonly kind = 'uws';
+  readonly reason = 'it is installed and supports this configuration';
+  /** The address to which the host has resolved. */
+  ipAddress: string;
+  /** The number of TCP connections, including WebSocket connections and those in their TLS handshake. */
+  socketCount = 0;
+  webSocketCount = 0;
   readonly #uws: Uws;
   /** The app (uWebSockets.js's name for a server instance) that is currently listening. */
   #app: UwsApp;
   /** All open apps, including those with an old certificate, and their connection counts. */
   readonly #apps = new Map<UwsApp, { sockets: number }>();
-  #stopWatchingTls: (() => void) | undefined;
+  readonly #tls: TlsHooks | undefined;
+  readonly #sendScheduler: TlsSendScheduler | undefined;
   readonly #options: BackendOptions;
   readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
   #listenSocket: unknown;
   #port = 0;
-  #socketCount = 0;
   #closed = false;
 
-  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers) {
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, tls?: TlsHooks) {
+    this.ipAddress = options.host;
+    this.#tls = tls;
+    this.#sendScheduler = tls && new TlsSendScheduler();
     this.#uws = uws;
     const { limits } = options;
     this.#options = options;
@@ -84,11 +81,14 @@ class UwsBackend implements HttpBackend {
 
   #newApp(): UwsApp {
     const [uws, options, limits, handlers] = [this.#uws, this.#options, this.#limits, this.#handlers];
-    const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
+    const app = this.#tls?.createApp() ?? uws.App();
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
     // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
-    app.filter((response, change) => this.#onSocketCountChange(appStats, response, change));
+    app.filter((response, change) => {
+      this.#countSockets(appStats, change);
+      if (change > 0 && this.socketCount > limits.socketsMax) response.close();
+    });
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
@@ -99,6 +99,7 @@ class UwsBackend implements HttpBackend {
       upgrade: (response, request, context) => this.#upgrade(response, request, context),
       open: (socket) => {
         const { connection } = socket.getUserData();
+        this.webSocketCount += 1;
         connection.onOpen(socket, handlers.onOpen(connection));
       },
       message: (socket, message, isBinary) =>
@@ -108,30 +109,40 @@ class UwsBackend implements HttpBackend {
         setImmediate(() => connection.onDrain());
       },
       close: (socket, code) => {
+        this.webSocketCount -= 1;
         // The `app.filter` callback above counts opened and closed sockets, but is not called when a WebSocket closes.
-        appStats.sockets -= 1;
-        this.#socketCount -= 1;
+        this.#countSockets(appStats, -1);
         socket.getUserData().connection.onClose(code);
       },
     });
-    return app.any('/*', (response, request) => {
-      const isHead = request.getCaseSensitiveMethod() === 'HEAD';
-      const backendResponse = new UwsBackendResponse(response, isHead, limits.httpIdleMs);
-      const backendRequest = new UwsBackendRequest(request, response, backendResponse, this.#bodyCollector);
-      if (backendRequest.hasConflictingLengths)
-        backendResponse.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
-      else handlers.onRequest(backendRequest, backendResponse);
-    });
+    return app.any('/*', (response, request) => this.#onRequest(response, request));
+  }
+
+  #onRequest(nativeResponse: UwsResponse, nativeRequest: UwsRequest): void {
+    const isHead = nativeRequest.getCaseSensitiveMethod() === 'HEAD';
+    const response = new UwsBackendResponse(nativeResponse, isHead, this.#limits.httpIdleMs);
+    const request = new UwsBackendRequest(nativeRequest, nativeResponse, response, this.#bodyCollector);
+    request.certificate = this.#certificate;
+    response.closesIfUnavailable = request.certificate !== undefined;
+    if (request.hasConflictingLengths)
+      response.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
+    else this.#handlers.onRequest(request, response);
+  }
+
+  get #certificate(): string | undefined {
+    return this.#tls?.mayNeedCertificates() ? CERTIFICATE_NOT_REQUESTED : undefined;
   }
 
   get port(): number {
     return this.#port;
   }
 
+  /** @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be bound. */
   async listen(): Promise<void> {
     const { host, port } = this.#options;
     for (let attempt = 1; !this.#listenSocket; attempt += 1) {
       const probe = await probePort(host, port);
+      this.ipAddress = probe.address;
       if (probe.error === undefined) this.#listenAt(probe.port);
       // Another process may have taken the port after the probe.
       const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
@@ -141,33 +152,32 @@ class UwsBackend implements HttpBackend {
       this.#app.close();
       throw listenError(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
     }
-    this.#stopWatchingTls = this.#options.tls?.watch(() => this.#reloadCertificate());
   }
 
   /**
-   * Moves the port to a new app with the current certificate. Throws if that fails, so that `TlsContext.watch` calls
-   * this method again.
+   * Moves the port to a new app with the current certificate, or throws. The library's `addServerName` is no
+   * alternative, because clients that connect to an IP address send no server name.
    */
-  #reloadCertificate(): void {
+  replaceApp(): void {
     const newApp = this.#newApp();
     if (this.#listenSocket) this.#uws.us_listen_socket_close(this.#listenSocket);
     this.#app = newApp;
     this.#listenAt(this.#port);
     for (const [app, { sockets }] of this.#apps)
       if (app !== newApp && sockets === 0 && this.#apps.delete(app)) app.close();
-    if (!this.#listenSocket) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
+    if (!this.#listenSocket)
+      throw new Error(`uWebSockets.js could not rebind port ${this.#port} after reloading the certificate`);
   }
 
   /** Sets `#listenSocket`, to a falsy value on failure. `listen` calls its callback synchronously. */
   #listenAt(port: number): void {
-    this.#app.listen(this.#options.host, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
+    this.#app.listen(this.ipAddress, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
       this.#listenSocket = listenSocket;
     });
     if (this.#listenSocket) this.#port = this.#uws.us_socket_local_port(this.#listenSocket);
   }
 
   stopListening(): void {
-    this.#stopWatchingTls?.();
     if (!this.#listenSocket) return;
     this.#uws.us_listen_socket_close(this.#listenSocket);
     this.#listenSocket = undefined;
@@ -182,15 +192,19 @@ class UwsBackend implements HttpBackend {
     return Promise.resolve();
   }
 
-  #onSocketCountChange(appStats: { sockets: number }, response: UwsResponse, change: number): void {
+  #countSockets(appStats: { sockets: number }, change: number): void {
     appStats.sockets += change;
-    this.#socketCount += change;
-    if (change > 0 && this.#socketCount > this.#limits.socketsMax) response.close();
+    this.socketCount += change;
+    this.#tls?.onSocketCountChange();
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
     const remote = Buffer.from(response.getRemoteAddressAsText()).toString();
-    const rejection = this.#handlers.checkUpgrade({ remote, header: (name) => request.getHeader(name) });
+    const rejection = this.#handlers.checkUpgrade({
+      remote,
+      certificate: this.#certificate,
+      header: (name) => request.getHeader(name),
+    });
     if (rejection !== undefined) {
       response.onAborted(() => undefined);
       response
@@ -201,7 +215,7 @@ class UwsBackend implements HttpBackend {
     }
     const authorization = request.getHeader('authorization');
     response.upgrade(
-      { connection: new UwsConnection(this.#limits.pausedBytesMax, this.#options.requestMemory, authorization) },
+      { connection: new UwsConnection(this.#options, authorization, this.#sendScheduler) },
       request.getHeader('sec-websocket-key'),
       request.getHeader('sec-websocket-protocol'),
       request.getHeader('sec-websocket-extensions'),
@@ -210,109 +224,18 @@ class UwsBackend implements HttpBackend {
   }
 }
 
-/** @throws EraftError ERAFT_CONFIG if uWebSockets.js does not support the TLS options. */
-function tlsFileOptions({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
-  const { cert, key, optional, requireClientCert } = options;
-  if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
-    return { cert_file_name: cert, key_file_name: key };
-  const feature = optional
-    ? 'accept both plaintext and TLS connections'
-    : requireClientCert
-      ? 'verify client certificates'
-      : 'use a certificate or key that is not a file';
-  throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${feature}. Use the built-in server: --server ws`);
-}
-
 /**
  * Briefly binds the port with node:net, and returns the bound port or the error. This is needed for two reasons.
  * uWebSockets.js does not report why it failed to listen. It also sets SO_REUSEADDR only for explicit ports, so a port
  * that it picks itself stays unusable for a minute after closing.
  */
-function probePort(host: string, port: number): Promise<{ port: number; error?: Error }> {
+function probePort(host: string, port: number): Promise<{ address: string; port: number; error?: Error }> {
   return new Promise((resolve) => {
     const probe = createServer();
-    probe.once('error', (error) => resolve({ port, error }));
+    probe.once('error', (error) => resolve({ address: host, port, error }));
     probe.listen({ host, port, exclusive: true }, () => {
-      const freePort = (probe.address() as AddressInfo).port;
-      probe.close(() => resolve({ port: freePort }));
+      const bound = probe.address() as AddressInfo;
+      probe.close(() => resolve(bound));
     });
   });
-}
-
-class UwsConnection implements BackendSocket {
-  readonly authorization: string;
-  remote = '';
-  readonly copiesOnSend = true;
-  readonly #inbox: FrameInbox;
-  #ws: UwsSocket<UserData> | undefined;
-  #events: ConnectionEvents | undefined;
-
-  constructor(pausedBytesMax: number, requestMemory: RequestMemory, authorization: string) {
-    this.authorization = authorization;
-    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, isBinary) =>
-      this.#events?.onFrame(bytes, isBinary),
-    );
-  }
-
-  onOpen(ws: UwsSocket<UserData>, events: ConnectionEvents): void {
-    this.#ws = ws;
-    this.#events = events;
-    this.remote = Buffer.from(ws.getRemoteAddressAsText()).toString();
-  }
-
-  onMessage(bytes: Uint8Array, isBinary: boolean): void {
-    if (!this.#inbox.receive(bytes, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
-  }
-
-  onDrain(): void {
-    this.#events?.onDrain();
-  }
-
-  onClose(code: number): void {
-    this.#ws = undefined;
-    this.#inbox.close();
-    this.#events?.onClose(code);
-  }
-
-  get bufferedBytes(): number {
-    return this.#ws?.getBufferedAmount() ?? 0;
-  }
-
-  /** Returns false if the send buffer overflowed, which closes the connection. */
-  send(frames: readonly Uint8Array[]): boolean {
-    const ws = this.#ws;
-    if (ws === undefined) return true;
-    let accepted = true;
-    const sendAll = (): void => {
-      for (const frame of frames) {
-        if (this.#ws === undefined) return;
-        if (ws.send(frame, /* isBinary */ true) === SEND_DROPPED) {
-          accepted = false;
-          return;
-        }
-      }
-    };
-    if (frames.length === 1) sendAll();
-    else ws.cork(sendAll); // combines the frames into one write
-    // uWebSockets.js would close the socket only in a later event-loop iteration. Close it now, because no frame may be
-    // sent after a dropped one.
-    if (!accepted) this.terminate();
-    return accepted;
-  }
-
-  pause(): void {
-    this.#inbox.pause();
-  }
-
-  resume(): void {
-    this.#inbox.resume();
-  }
-
-  close(code: number, reason: string): void {
-    this.#ws?.end(code, reason);
-  }
-
-  terminate(): void {
-    this.#ws?.close();
-  }
 }

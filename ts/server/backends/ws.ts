@@ -37,14 +37,24 @@ class WebSocketOnlyUpgradeMessage extends IncomingMessage {
 }
 
 /** @throws EraftError ERAFT_PORT_IN_USE; ERAFT_IO if the address is not local or the port requires privileges. */
-export async function openWsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
-  const backend = new WsBackend(options, handlers);
+export async function openWsBackend(
+  options: BackendOptions,
+  handlers: BackendHandlers,
+  reason: string,
+): Promise<WsBackend> {
+  const backend = new WsBackend(options, handlers, reason);
   await backend.listen();
   return backend;
 }
 
-class WsBackend implements HttpBackend {
+/** The limit on connections that are still in their TLS handshake. */
+export function pendingHandshakesMax({ socketsMax }: ServerLimits): number {
+  return Math.ceil(socketsMax / 4);
+}
+
+export class WsBackend implements HttpBackend {
   readonly kind = 'ws';
+  readonly reason: string;
   readonly #options: BackendOptions;
   readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
@@ -61,8 +71,9 @@ class WsBackend implements HttpBackend {
   /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
 
-  constructor(options: BackendOptions, handlers: BackendHandlers) {
+  constructor(options: BackendOptions, handlers: BackendHandlers, reason: string) {
     const { limits } = options;
+    this.reason = reason;
     this.#options = options;
     this.#limits = limits;
     this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
@@ -101,6 +112,12 @@ class WsBackend implements HttpBackend {
     return (this.#http.address() as AddressInfo).port;
   }
 
+  /** Counts the sockets that another backend has open on this port against `socketsMax`. */
+  reserveSockets(count: number): void {
+    // Node.js 20 treats a limit of zero as no limit.
+    this.#http.maxConnections = Math.max(1, this.#limits.socketsMax - count);
+  }
+
   listen(): Promise<void> {
     const { host, port } = this.#options;
     return new Promise((resolve, reject) => {
@@ -125,8 +142,7 @@ class WsBackend implements HttpBackend {
     const httpListeners = this.#http.listeners('connection');
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
-      // Limits the connections that are still in their TLS handshake.
-      pendingMax: this.#limits.socketsMax / 4,
+      pendingMax: pendingHandshakesMax(this.#limits),
       onAccepted: (socket) => {
         this.#certificateNames.set(socket, authenticatedClientName(socket));
         for (const listener of httpListeners) listener.call(this.#http, socket);

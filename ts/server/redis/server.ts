@@ -62,7 +62,7 @@ interface RedisService extends FrameService, StatusSource {
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
   /** Sets a function whose result is merged into this node's status, where other nodes can read it. */
-  setExtraStatusFields(fields: () => object): void;
+  setExtraStatusFields(listener: 'redis', fields: () => object): void;
   /** Returns a function that removes the listener. */
   onLeaderChange(listener: () => void): () => void;
 }
@@ -170,6 +170,7 @@ export class RedisServer {
     const redisAddress = advertise ?? formatHostPort((advertisedHostPort ?? listen).host, this.#port);
     // Other nodes learn these fields from this node's status.
     service.setExtraStatusFields(
+      'redis',
       (): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }),
     );
     this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
@@ -183,7 +184,7 @@ export class RedisServer {
   async close(): Promise<void> {
     this.#unsubscribeLeaderChange?.();
     this.#tlsAcceptor?.close();
-    this.#attached?.service.setExtraStatusFields(() => ({}));
+    this.#attached?.service.setExtraStatusFields('redis', () => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
     const { clock, drainMs } = this.#options;

@@ -1,0 +1,130 @@
+// Adapts a WebSocket of uWebSockets.js to the HTTP backend interface. backends/uws.ts lists the library's pitfalls.
+import { FrameInbox, INBOX_FULL } from '../flow-control.js';
+import type { BackendOptions, BackendSocket, ConnectionEvents } from './backend.js';
+import type { UwsSocket } from './uws-loader.js';
+
+/** The result of `UwsSocket.send` for a message that did not fit in the send buffer. */
+const SEND_DROPPED = 2;
+
+/**
+ * Postpones sending while the library may be decrypting. Its TLS sockets share one input buffer, which every write
+ * clears. If a read yields more than 512 KiB, the library delivers messages before it has consumed that buffer, so a
+ * write from a message's callback or its microtasks would discard input and break the connection.
+ */
+export class TlsSendScheduler {
+  /** The connections with postponed frames. Undefined while sending is safe. */
+  waiting: Set<UwsConnection> | undefined;
+
+  onMessage(): void {
+    if (this.waiting !== undefined) return;
+    const waiting = new Set<UwsConnection>();
+    this.waiting = waiting;
+    setImmediate(() => {
+      this.waiting = undefined;
+      for (const connection of waiting) if (connection.sendPostponed()) connection.onDrain();
+    });
+  }
+}
+
+export class UwsConnection implements BackendSocket {
+  readonly authorization: string;
+  remote = '';
+  readonly copiesOnSend = true;
+  readonly #inbox: FrameInbox;
+  readonly #bufferedBytesMax: number;
+  readonly #sendScheduler: TlsSendScheduler | undefined;
+  readonly #postponedFrames: Uint8Array[] = [];
+  #postponedBytes = 0;
+  #ws: UwsSocket<unknown> | undefined;
+  #events: ConnectionEvents | undefined;
+
+  constructor({ limits, requestMemory }: BackendOptions, authorization: string, sendScheduler?: TlsSendScheduler) {
+    this.#bufferedBytesMax = limits.bufferedBytesMax;
+    this.#sendScheduler = sendScheduler;
+    this.authorization = authorization;
+    this.#inbox = new FrameInbox(limits.pausedBytesMax, requestMemory, (bytes, isBinary) =>
+      this.#events?.onFrame(bytes, isBinary),
+    );
+  }
+
+  onOpen(ws: UwsSocket<unknown>, events: ConnectionEvents): void {
+    this.#ws = ws;
+    this.#events = events;
+    this.remote = Buffer.from(ws.getRemoteAddressAsText()).toString();
+  }
+
+  onMessage(bytes: Uint8Array, isBinary: boolean): void {
+    this.#sendScheduler?.onMessage();
+    if (!this.#inbox.receive(bytes, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+  }
+
+  onDrain(): void {
+    if (this.#ws !== undefined) this.#events?.onDrain();
+  }
+
+  onClose(code: number): void {
+    this.#ws = undefined;
+    this.#inbox.close();
+    this.#events?.onClose(code);
+  }
+
+  get bufferedBytes(): number {
+    return this.#ws === undefined ? 0 : this.#ws.getBufferedAmount() + this.#postponedBytes;
+  }
+
+  /** Returns false if the send buffer overflowed, which closes the connection. */
+  send(frames: readonly Uint8Array[]): boolean {
+    const waiting = this.#sendScheduler?.waiting;
+    if (waiting === undefined || this.#ws === undefined) return this.sendPostponed() && this.#sendNow(frames);
+    waiting.add(this);
+    for (const frame of frames) {
+      this.#postponedFrames.push(Buffer.from(frame));
+      this.#postponedBytes += frame.length;
+    }
+    return this.bufferedBytes <= this.#bufferedBytesMax || this.sendPostponed();
+  }
+
+  /** Returns the same as `send`. */
+  sendPostponed(): boolean {
+    this.#postponedBytes = 0;
+    return this.#postponedFrames.length === 0 || this.#sendNow(this.#postponedFrames.splice(0));
+  }
+
+  #sendNow(frames: readonly Uint8Array[]): boolean {
+    const ws = this.#ws;
+    if (ws === undefined) return true;
+    let accepted = true;
+    const sendAll = (): void => {
+      for (const frame of frames) {
+        if (this.#ws === undefined) return;
+        if (ws.send(frame, /* isBinary */ true) === SEND_DROPPED) {
+          accepted = false;
+          return;
+        }
+      }
+    };
+    if (frames.length === 1) sendAll();
+    else ws.cork(sendAll); // combines the frames into one write
+    // uWebSockets.js would close the socket only in a later event-loop iteration. Close it now, because no frame may be
+    // sent after a dropped one.
+    if (!accepted) this.terminate();
+    return accepted;
+  }
+
+  pause(): void {
+    this.#inbox.pause();
+  }
+
+  resume(): void {
+    this.#inbox.resume();
+  }
+
+  close(code: number, reason: string): void {
+    this.sendPostponed();
+    this.#ws?.end(code, reason);
+  }
+
+  terminate(): void {
+    this.#ws?.close();
+  }
+}
