@@ -4,6 +4,8 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import { SERVING_MARKER } from '../../ts/cli/cluster/supervised-node.js';
+import { httpGet } from '../../ts/cli/http-get.js';
+import type { HttpBackendStatus } from '../../ts/proto/status.js';
 import type { ManagedProcess } from './processes.js';
 import type { Workspace } from './workspace.js';
 
@@ -12,12 +14,19 @@ const CLI_SCRIPT = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url
 /** The program and leading arguments that run the `eraft` CLI. */
 export const ERAFT_COMMAND = [process.execPath, [CLI_SCRIPT]] as const;
 
+/** What a client needs if the nodes use TLS or access control. `ca` is the path of a file. */
+interface ClientCredentials {
+  readonly tls?: { readonly ca: string };
+  readonly token?: string;
+}
+
 export interface EraftClusterOptions {
   readonly nodes: number;
   /** The cluster's subdirectory in the workspace. Default: `eraft`. */
   readonly name?: string;
   /** Extra flags for `eraft serve`. */
   readonly flags?: readonly string[];
+  readonly credentials?: ClientCredentials;
 }
 
 /** Long, because a node may have to read gigabytes of log before it serves. */
@@ -33,6 +42,7 @@ export interface NodeSummary {
   readonly appliedIndex: number;
   readonly logBytes: number;
   readonly storeBytes: number;
+  readonly httpBackend?: HttpBackendStatus;
 }
 
 interface StatusResponse {
@@ -48,6 +58,8 @@ export function cleanEnvironment(): NodeJS.ProcessEnv {
 export class EraftCluster {
   /** The client address (`host:port`) of each node, in order of node id. */
   readonly endpoints: readonly string[];
+  /** Used by status requests and by the load generator. */
+  credentials: ClientCredentials = {};
   readonly #spawnNode: (nodeId: number, joining: boolean) => ManagedProcess;
   readonly #children: ManagedProcess[];
 
@@ -89,6 +101,7 @@ export class EraftCluster {
       ];
       return workspace.start(program, args, { env: cleanEnvironment() });
     });
+    cluster.credentials = options.credentials ?? {};
     await Promise.all(cluster.#children.map((child) => waitUntilServing(child)));
     await cluster.leaderEndpoint();
     return cluster;
@@ -178,9 +191,9 @@ export class EraftCluster {
   /** Fetches the cluster status from the first running node. Returns undefined if the request fails. */
   async #fetchStatus(): Promise<StatusResponse | undefined> {
     const endpoint = this.endpoints[this.#children.findIndex((child) => child.running)];
-    const url = `http://${endpoint}/v1/status`;
-    const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
-    return response?.ok === true ? ((await response.json()) as StatusResponse) : undefined;
+    const options = { ...this.credentials, timeoutMs: 2_000 };
+    const response = await httpGet(endpoint ?? '', '/v1/status', options).catch(() => undefined);
+    return response?.status === 200 ? JSON.parse(response.body) : undefined;
   }
 }
 

@@ -142,6 +142,8 @@ async function runEraftBench(
   };
   const flags = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const args = [...baseArgs, 'bench', load.workload, '--json', ...flags, ...extraArgs];
-  const { stdout } = await workspace.run(program, args, { env: cleanEnvironment() });
+  const { tls, token } = cluster.credentials;
+  const env = { ...cleanEnvironment(), ERAFT_TLS_CA: tls?.ca, ERAFT_TOKEN: token };
+  const { stdout } = await workspace.run(program, args, { env });
   return JSON.parse(stdout) as BenchResult;
 }

@@ -5,6 +5,7 @@ import type { FailoverRow } from '../failover/main.js';
 import { describeDataSet, largeTable } from '../large/table.js';
 import { formatNumber, formatRatio, ratio } from '../lib/report.js';
 import { capacityOf, describeQuota, scaleTable } from '../scale/table.js';
+import { serversTable } from '../servers/backends.js';
 import { barChart, lineChart } from './charts.js';
 import { type Conditions, PARTS, type Results } from './results.js';
 
@@ -36,6 +37,7 @@ function renderBlocks(results: Results): Record<string, string> {
     shards: shardsTable(results),
     scale: `${describeQuota(results.scale.rows)}\n\n${table(...scaleTable(results.scale.rows))}`,
     large: `${describeDataSet(results.large)}\n\n${table(...largeTable(results.large))}`,
+    servers: table(...serversTable(results.servers.rows)),
     idle: idleTable(results),
   };
 }

@@ -11,9 +11,10 @@ import type { WarmupOptions } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { type Report, writeJson } from '../lib/report.js';
 import { measureScaleOut, NODE_COUNTS, SCALE_DEFAULTS, type ScaleRow } from '../scale/scale-out.js';
+import { measureBackends, SECURITY_CASES, SERVERS_SECONDS, type ServersRow } from '../servers/backends.js';
 import { measureShardCounts, type ShardCountRow } from '../shards/load.js';
 
-export const PARTS = ['etcd', 'failover', 'shards', 'scale', 'large'] as const;
+export const PARTS = ['etcd', 'failover', 'shards', 'scale', 'large', 'servers'] as const;
 export type Part = (typeof PARTS)[number];
 export type ReportOptions = CommonOptions & WarmupOptions;
 
@@ -31,6 +32,7 @@ interface Measurements {
   readonly shards: { readonly rows: readonly ShardCountRow[] };
   readonly scale: { readonly rows: readonly ScaleRow[] };
   readonly large: LargeResult;
+  readonly servers: { readonly rows: readonly ServersRow[] };
 }
 
 export type Results = { readonly [P in Part]: Conditions & Measurements[P] };
@@ -50,6 +52,9 @@ const MEASURE: { readonly [P in Part]: (options: ReportOptions, context: BenchCo
     rows: await measureScaleOut(NODE_COUNTS, { ...SCALE_DEFAULTS, ...options }, context),
   }),
   large: (options, context) => measureLargeDataSet({ ...LARGE_DEFAULTS, ...options }, context),
+  servers: async (options, context) => ({
+    rows: await measureBackends(SECURITY_CASES, { ...options, seconds: SERVERS_SECONDS }, context),
+  }),
 };
 
 export async function measurePart(part: Part, options: ReportOptions, context: BenchContext): Promise<Results[Part]> {

@@ -24,7 +24,7 @@ test('when a part fails, the others are saved, and it can be repeated alone', as
   await assert.rejects(run, /no leader.*--only shards,render/s);
   await updateResults(file, ['shards'], async () => second);
   assert.deepEqual(JSON.parse(readFileSync(file, 'utf8')), { etcd: first, shards: second, scale: first });
-  assert.throws(() => readResults(file), /--only failover,large,render/);
+  assert.throws(() => readResults(file), /--only failover,large,servers,render/);
 });
 
 test('the documented tables and charts show the recorded results', () => {
