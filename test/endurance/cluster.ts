@@ -1,16 +1,21 @@
 // The cluster of the endurance test: five `eraft serve` processes with TLS, and the means to inject faults into them. A
 // preloaded library, support/disk-faults.c, injects both disk and network faults.
 import { execFile } from 'node:child_process';
-import { rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { once } from 'node:events';
+import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { get } from 'node:https';
+import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
+import { SERVING_MARKER } from '../../ts/cli/cluster/supervised-node.js';
 import { Client } from '../../ts/client.js';
 import { CLI_PATH, cleanEnvironment } from '../support/cli.js';
 import { makeNextVersion } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 import { buildFaultLibrary } from '../support/process-cluster.js';
 import { ServerProcess } from '../support/server-process.js';
+import type { Report } from './report.js';
 
+export const HOST = '127.0.0.1';
 export const MACHINE_COUNT = 5;
 /** The timeout of client calls. It is longer than any delay that a single fault should cause. */
 export const CALL_TIMEOUT_MS = 60_000;
@@ -24,39 +29,64 @@ const SIZE_FLAGS = Object.entries({
   'cache-bytes': '16MiB',
 }).flatMap(([name, size]) => [`--${name}`, size]);
 
-/** An emulated machine: the ports and the process of one node. A replacement node keeps the ports and gets a new id. */
-export interface Machine {
-  /** The id of the node that currently runs on this machine. */
-  id: number;
+/** A replacement node has the address of a lost one, so it refuses the peers that still dial the lost node. */
+const EXPECTED_ERROR = /refused a peer|a peer refused this node/;
+
+export interface Ports {
   /** The port for clients. */
   readonly port: number;
   readonly peerPort: number;
+  readonly redisPort: number;
+}
+
+export async function freePorts(): Promise<Ports> {
+  return { port: await freePort(), peerPort: await freePort(), redisPort: await freePort() };
+}
+
+/** An emulated machine: the ports and the process of one node. A replacement node keeps the ports and gets a new id. */
+export interface Machine extends Ports {
+  /** The id of the node that currently runs on this machine. */
+  id: number;
   server?: ServerProcess;
 }
 
 export class EnduranceCluster {
-  readonly rootDir: string;
   readonly machines: Machine[] = [];
   /** The path of the CLI of the installed eraft version. `installNextVersion` changes it. */
   executable = CLI_PATH;
+  readonly #report: Report;
+  readonly #checkIntervalMs: number;
   #lastId = 0;
 
-  constructor(rootDir: string) {
-    this.rootDir = rootDir;
+  constructor(report: Report, checkIntervalMs: number) {
+    this.#report = report;
+    this.#checkIntervalMs = checkIntervalMs;
   }
 
   async open(): Promise<void> {
     buildFaultLibrary(this.#path('faults.so'));
-    await this.#runCertCommand('init', '127.0.0.1');
+    await this.#runCertCommand('init', HOST);
     while (this.machines.length < MACHINE_COUNT) {
-      const machine = { id: 0, port: await freePort(), peerPort: await freePort() };
+      const machine = { id: 0, ...(await freePorts()) };
       this.machines.push(machine);
       await this.startAsNewNode(machine);
     }
   }
 
+  /** The options of `tls.connect` for clients. */
+  get tls(): { readonly ca: Buffer } {
+    return { ca: readFileSync(this.#path('certs/ca.crt')) };
+  }
+
+  /** Returns the node's metrics, in the Prometheus text format. */
+  async metrics({ port }: Machine): Promise<string> {
+    const options = { ...this.tls, agent: false, signal: AbortSignal.timeout(CALL_TIMEOUT_MS) };
+    const [response] = await once(get(`https://${HOST}:${port}/metrics`, options), 'response');
+    return await text(response);
+  }
+
   connect(): Promise<Client> {
-    const endpoints = this.machines.map(({ port }) => `127.0.0.1:${port}`);
+    const endpoints = this.machines.map(({ port }) => `${HOST}:${port}`);
     return Client.connect(endpoints, { timeoutMs: CALL_TIMEOUT_MS, tls: { ca: this.#path('certs/ca.crt') } });
   }
 
@@ -69,13 +99,14 @@ export class EnduranceCluster {
   }
 
   async start(machine: Machine): Promise<void> {
-    const { id, port, peerPort } = machine;
+    const { id, port, peerPort, redisPort } = machine;
     const peerAddresses = this.machines
       .filter((other) => other !== machine)
-      .map((other) => `127.0.0.1:${other.peerPort}`);
+      .map((other) => `${HOST}:${other.peerPort}`);
     const files = { ca: 'ca.crt', cert: `node-${id}.crt`, key: `node-${id}.key` };
     const flags = [
       ...SIZE_FLAGS,
+      ...['--redis-listen', `${HOST}:${redisPort}`, '--check-interval-ms', String(this.#checkIntervalMs)],
       ...Object.entries(files).flatMap(([name, file]) => [`--tls-${name}`, this.#path(`certs/${file}`)]),
       // Node 1 starts the cluster alone, and all others join it.
       ...(id === 1 ? [] : ['--join', peerAddresses.join(',')]),
@@ -84,16 +115,25 @@ export class EnduranceCluster {
       LD_PRELOAD: this.#path('faults.so'),
       // The path prefix of the flag files that `injectFault` creates.
       ERAFT_DISK_FAULTS: this.#path(`faults-${port}`),
-      // The `cut` fault spares this port, so that clients can still reach the node.
-      OPEN_PORT: String(port),
+      // The `cut` fault spares these ports, so that clients can still reach the node.
+      CLIENT_PORT: String(port),
+      REDIS_PORT: String(redisPort),
     };
-    const launchOptions = { executable: this.executable, env };
+    const launchOptions = { executable: this.executable, env, onLine: (line: string) => this.#onLogLine(id, line) };
     machine.server = await ServerProcess.launch(launchOptions, this.dataDir(machine), port, peerPort, ...flags);
+  }
+
+  /** Reports each node whose process has exited as a failure, and starts it again. */
+  async restartCrashedNodes(): Promise<void> {
+    for (const machine of this.machines.filter(({ server }) => !server?.isRunning)) {
+      this.#report.fail(`node ${machine.id}`, `the process exited:\n${machine.server?.log.slice(-20).join('\n')}`);
+      await this.start(machine);
+    }
   }
 
   /** Issues a new certificate for the node, overwriting its current one. */
   async renewCertificate({ id }: Machine): Promise<void> {
-    await this.#runCertCommand('node', String(id), '127.0.0.1', '--force');
+    await this.#runCertCommand('node', String(id), HOST, '--force');
   }
 
   /** Installs a fake next version of eraft, to test a rolling upgrade. Processes that start from now on use it. */
@@ -121,12 +161,20 @@ export class EnduranceCluster {
     return () => rmSync(path);
   }
 
-  dataDir({ port }: Machine): string {
-    return this.#path(`data-${port}`);
+  dataDir({ id }: Machine): string {
+    return this.#path(`data-${id}`);
   }
 
   async close(): Promise<void> {
-    for (const { server } of this.machines) await server?.stop('SIGKILL');
+    await Promise.all(this.machines.map(({ server }) => server?.stop('SIGKILL')));
+  }
+
+  /** A line that is not JSON comes from a panic, an uncaught exception or a warning of Node.js. */
+  #onLogLine(id: number, line: string): void {
+    appendFileSync(this.#path(`node-${id}.log`), `${line}\n`);
+    if (line === SERVING_MARKER) return;
+    if (!line.startsWith('{') || (line.includes('"level":"error"') && !EXPECTED_ERROR.test(line)))
+      this.#report.fail(`the log of node ${id}`, line);
   }
 
   async #runCertCommand(...args: string[]): Promise<void> {
@@ -134,6 +182,6 @@ export class EnduranceCluster {
   }
 
   #path(name: string): string {
-    return join(this.rootDir, name);
+    return this.#report.path(name);
   }
 }

@@ -1,21 +1,14 @@
-// The faults and maintenance operations of the endurance test. They run one at a time, and none may cause a client
-// error. A `Machine` runs one node, in the process `server`.
+// The faults and maintenance operations of the endurance test. They run one at a time, and none may cause an error
+// in a `Client`. A `Machine` runs one node, in the process `server`.
 import assert from 'node:assert/strict';
-import { rm, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Client } from '../../ts/client.js';
-import { sumByGetMany, type TextKeyValue } from '../support/bank.js';
-import { freePort } from '../support/ports.js';
-import { ServerProcess } from '../support/server-process.js';
+import type { Client } from '../../ts/client.js';
 import { CALL_TIMEOUT_MS, type EnduranceCluster, MACHINE_COUNT, type Machine } from './cluster.js';
-import { COUNTER_KEYS, type Workloads } from './workloads.js';
 
 export interface EventContext {
   readonly cluster: EnduranceCluster;
-  readonly workloads: Workloads;
   readonly adminClient: Client;
-  /** Resolves when the current fault has lasted long enough and should be healed. */
+  /** Resolves when the current fault has lasted long enough and should be healed. Never rejects. */
   holdFault(): Promise<void>;
 }
 
@@ -27,6 +20,7 @@ const POLL_MS = 200;
  */
 export async function waitUntilHealthy({ cluster, adminClient }: EventContext): Promise<void> {
   for (; ; await delay(POLL_MS)) {
+    await cluster.restartCrashedNodes();
     const [{ nodes, learners = [] }, { shards }] = await Promise.all([
       adminClient.status(),
       adminClient.cluster.shards(),
@@ -87,17 +81,6 @@ export const NON_FATAL_EVENTS = {
     // Wait until the node reports a new expiry date.
     while ([before, undefined].includes(await expiry())) await delay(POLL_MS);
   },
-
-  async 'backed up'({ cluster, workloads, adminClient }: EventContext): Promise<void> {
-    // The acknowledged increments of each key in `COUNTERS`. The backup must contain at least these.
-    const before = [...workloads.acknowledgedCounts];
-    await withRestoredBackup(cluster, adminClient, async (kv) => {
-      for (const [i, entry] of (await kv.getMany(COUNTER_KEYS)).entries())
-        assert.ok(Number(entry?.value) >= (before[i] ?? 0), `the backup lacks writes to ${COUNTER_KEYS[i]}`);
-      // Another workload transfers money between accounts, which keeps the sum of their balances at 0.
-      assert.equal(await sumByGetMany(kv), 0, 'the balances in the backup must sum to 0');
-    });
-  },
 };
 
 /** Events that kill the node's process. */
@@ -131,27 +114,4 @@ export async function upgrade(context: EventContext): Promise<void> {
     await waitUntilHealthy(context);
   }
   while ((await adminClient.status()).featureLevel === featureLevel) await delay(POLL_MS);
-}
-
-/**
- * Takes a backup, restores it as a standalone store and runs `check` on it. The store runs in another process, so that
- * the memory of this process reflects only the clients.
- */
-export async function withRestoredBackup(
-  cluster: EnduranceCluster,
-  source: Client,
-  check: (kv: TextKeyValue) => Promise<void>,
-): Promise<void> {
-  const [file, dir] = [join(cluster.rootDir, 'backup'), join(cluster.rootDir, 'restored')];
-  await writeFile(file, source.backup());
-  await cluster.runCli('restore', file, '--data-dir', dir);
-  const port = await freePort();
-  const server = await ServerProcess.launch({ executable: cluster.executable, env: {} }, dir, port, await freePort());
-  try {
-    await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: CALL_TIMEOUT_MS });
-    await check(client.as('utf8', 'utf8'));
-  } finally {
-    await server.stop();
-  }
-  await rm(dir, { recursive: true });
 }

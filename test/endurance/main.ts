@@ -1,33 +1,50 @@
-// Entry point of the endurance test: npm run test:endurance -- [--minutes 120] [--seed N]
+// Entry point of the endurance test:
+// npm run test:endurance -- [--minutes 120] [--seed N] [--fault-seconds 30] [--keep]
+import assert from 'node:assert/strict';
+import { rmSync } from 'node:fs';
 import { parseArgs } from 'node:util';
-import { detectDrift, formatAmount } from '../../bench/soak/verdict.js';
 import { SEED } from '../support/seeds.js';
-import { runEndurance } from './endurance.js';
+import { EnduranceCluster } from './cluster.js';
+import { EnduranceRun, formShards } from './endurance.js';
+import { EVENT_TIMEOUT_MS } from './events.js';
+import { Report } from './report.js';
 
-/** Long enough for clients to fail over from an unresponsive node, and for its replicas to fall far behind. */
-const FAULT_MS_MAX = 30_000;
-/** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
-const FD_GROWTH_MAX = 32;
+const { values } = parseArgs({
+  options: {
+    minutes: { type: 'string', default: '120' },
+    seed: { type: 'string', default: String(SEED) },
+    // Long enough for clients to fail over from an unresponsive node, and for its replicas to fall far behind.
+    'fault-seconds': { type: 'string', default: '30' },
+    keep: { type: 'boolean', default: false },
+  },
+});
+const [minutes, seed, faultSeconds] = [Number(values.minutes), Number(values.seed), Number(values['fault-seconds'])];
+assert.ok(minutes >= 0 && seed >= 0 && faultSeconds >= 0, '--minutes, --seed and --fault-seconds take a number');
+/** The interval of full backups and of background checks. Even a short run has several, and sees backups expire. */
+const intervalMs = Math.round(Math.min(Math.max((minutes * 60_000) / 10, 15_000), 120_000));
 
-const { values } = parseArgs({ options: { minutes: { type: 'string', default: '120' }, seed: { type: 'string' } } });
-const seed = Number(values.seed ?? SEED);
-const minutes = Number(values.minutes);
-const log = (line: string): void => void process.stdout.write(`${line}\n`);
+const report = new Report();
+const cluster = new EnduranceCluster(report, intervalMs);
 
-log(`to replay these events: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
-const samples = await runEndurance({ seed, minutes, faultMsMax: FAULT_MS_MAX, log });
-log('no data was lost, and no client saw an error');
-
-const afterWarmUp = samples.slice(Math.ceil(samples.length / 4));
-for (const name of ['nodeRssBytes', 'clientRssBytes'] as const) {
-  const { verdict, median, growth } = detectDrift({
-    name,
-    kind: 'rss',
-    values: afterWarmUp.map((sample) => sample[name]),
-  });
-  log(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
-  if (verdict === 'drift') process.exitCode = 1;
+async function run(): Promise<void> {
+  if (!(await report.step('start the cluster', EVENT_TIMEOUT_MS, () => cluster.open()))) return;
+  const adminClient = await cluster.connect();
+  await formShards(adminClient);
+  const options = { seed, minutes, faultMsMax: faultSeconds * 1_000, fullBackupEveryMs: intervalMs };
+  await new EnduranceRun(options, report, cluster, adminClient).run();
 }
-const [first = 0, last = 0] = [afterWarmUp[0]?.nodeFdCount, afterWarmUp.at(-1)?.nodeFdCount];
-log(`file descriptors of the node: from ${first} to ${last}`);
-if (last > first + FD_GROWTH_MAX) process.exitCode = 1;
+
+const interrupted = new Promise((_, reject) => process.once('SIGINT', reject).once('SIGTERM', reject));
+process.on('uncaughtException', (error) => report.fail('uncaught exception', error));
+// The run continues if its terminal or pipe is closed, because the timeline has all output.
+process.stdout.on('error', () => undefined);
+
+report.log(`to repeat: npm run test:endurance -- --minutes ${minutes} --seed ${seed} --fault-seconds ${faultSeconds}`);
+report.log(`the logs and the data are in ${report.dir}`);
+await Promise.race([run(), interrupted]).catch((error) => report.fail('the run', error));
+const hasPassed = report.failureCount === 0;
+report.logSummary();
+await cluster.close();
+if (hasPassed && !values.keep) rmSync(report.dir, { recursive: true });
+// This also ends the clients, and any step that has timed out.
+process.exit(hasPassed ? 0 : 1);

@@ -4,7 +4,7 @@
 //   $ERAFT_DISK_FAULTS.fail   fsync and fdatasync fail with EIO.
 //   $ERAFT_DISK_FAULTS.full   Calls that would allocate disk space fail with ENOSPC.
 //   $ERAFT_DISK_FAULTS.quota  Calls that would allocate disk space fail with EDQUOT.
-//   $ERAFT_DISK_FAULTS.cut    Writes to TCP sockets fail, except on sockets whose local port is $OPEN_PORT.
+//   $ERAFT_DISK_FAULTS.cut    Writes to TCP sockets fail, unless the local port is $CLIENT_PORT or $REDIS_PORT.
 //   $ERAFT_DISK_FAULTS.cut-N  Reads from TCP connections to port N fail.
 //
 // As on a real full disk, space that a file has already allocated can still be overwritten.
@@ -53,7 +53,8 @@ static int inject_write_reset(int fd) {
   socklen_t size = sizeof local;
   if (!is_fault_active("cut")) return 0;
   if (getsockname(fd, (struct sockaddr *)&local, &size) != 0 || local.sin_family != AF_INET) return 0;
-  if (ntohs(local.sin_port) == atoi(getenv("OPEN_PORT"))) return 0;
+  int port = ntohs(local.sin_port);
+  if (port == atoi(getenv("CLIENT_PORT")) || port == atoi(getenv("REDIS_PORT"))) return 0;
   errno = ECONNRESET;
   return 1;
 }

@@ -8,7 +8,11 @@ import { CLI_PATH, cleanEnvironment } from './cli.js';
 export interface LaunchOptions {
   readonly executable: string;
   readonly env: Readonly<Record<string, string>>;
+  /** Receives each line of the output. `log` then keeps only the newest lines. */
+  readonly onLine?: (line: string) => void;
 }
+
+const RECENT_LINES_MAX = 1_000;
 
 /** An `eraft serve` process and its captured output. */
 export class ServerProcess {
@@ -16,12 +20,14 @@ export class ServerProcess {
   readonly #outputLines: string[] = [];
   readonly #events = new EventEmitter();
 
-  private constructor(child: ChildProcess) {
+  private constructor(child: ChildProcess, onLine: LaunchOptions['onLine']) {
     this.#child = child;
     for (const stream of [child.stdout, child.stderr]) {
       if (stream === null) continue;
       createInterface({ input: stream }).on('line', (line) => {
         this.#outputLines.push(line);
+        onLine?.(line);
+        if (onLine && this.#outputLines.length > RECENT_LINES_MAX) this.#outputLines.shift();
         this.#events.emit('line');
       });
     }
@@ -52,7 +58,7 @@ export class ServerProcess {
         stdio: ['pipe', 'pipe', 'pipe'],
       },
     );
-    const server = new ServerProcess(child);
+    const server = new ServerProcess(child, options.onLine);
     await server.waitForLog(/"event":"serving"/);
     return server;
   }
@@ -72,20 +78,20 @@ export class ServerProcess {
    */
   async waitForLog(pattern: RegExp): Promise<void> {
     while (!this.#outputLines.some((line) => pattern.test(line))) {
-      assert.ok(this.#isRunning, `the server exited without logging ${pattern}:\n${this.#outputLines.join('\n')}`);
+      assert.ok(this.isRunning, `the server exited without logging ${pattern}:\n${this.#outputLines.join('\n')}`);
       await once(this.#events, 'line');
     }
   }
 
   /** Sends `signal` and waits for the process to exit. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
-    if (!this.#isRunning) return;
+    if (!this.isRunning) return;
     const exited = once(this.#child, 'exit');
     this.#child.kill(signal);
     await exited;
   }
 
-  get #isRunning(): boolean {
+  get isRunning(): boolean {
     return this.#child.exitCode === null && this.#child.signalCode === null;
   }
 }
