@@ -4,6 +4,9 @@
 import { assertSetting } from '../base/known-options.js';
 import { LIMITS, MiB } from '../base/limits.js';
 
+/** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
+export const HEADER_BYTES_MAX = 32 * 1024;
+
 /** The resource limits of a server. Each is a positive integer. Sizes are in bytes. */
 export interface ServerLimits {
   /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. Default: 4,096. */

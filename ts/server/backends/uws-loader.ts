@@ -2,6 +2,7 @@
 // `peerDependencies` in package.json), so programs that use eraft must compile without its type definitions.
 import { readFile } from 'node:fs/promises';
 import { summarizeLoadError } from '../../base/load-errors.js';
+import { HEADER_BYTES_MAX } from '../limits.js';
 
 export interface UwsRequest {
   getHeader(name: string): string;
@@ -127,6 +128,8 @@ export async function loadUws(): Promise<Uws> {
   const memoryMap = 'deno' in process.versions ? '' : await readFile('/proc/self/maps', 'latin1').catch(() => '');
   const reason = unsupportedRuntimeReason(process.versions, memoryMap);
   if (reason !== undefined) throw new UwsUnusableError(reason);
+  // The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys.
+  process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
   try {
     const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ PACKAGE_NAME);
     return module.default ?? module;

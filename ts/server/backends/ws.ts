@@ -7,14 +7,12 @@ import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import type { RequestMemory } from '../flow-control.js';
 import { FrameInbox, INBOX_FULL } from '../flow-control.js';
-import type { ServerLimits } from '../limits.js';
+import { HEADER_BYTES_MAX, type ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
 
-/** Large enough for a URL with the longest key of the store, percent-encoded, in addition to ordinary headers. */
-const HEADER_BYTES_MAX = 32 * 1024;
 const HEADER_TIMEOUT_MS = 10_000;
 /** The interval at which node:http checks for requests that have timed out. */
 const TIMEOUT_CHECK_INTERVAL_MS = 2_000;
