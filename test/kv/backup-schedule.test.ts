@@ -123,3 +123,16 @@ test('a large backlog causes early points, and a long chain an early full backup
   assert.ok(state.captures > 4_096);
   assert.deepEqual(events, ['backup-full', 'backup-full']);
 });
+
+test('an operation that still hangs long after it was aborted prevents further operations', async (t) => {
+  const time = new VirtualTime();
+  const target = new MemoryTarget();
+  t.mock.method(target, 'delete', () => new Promise(() => undefined));
+  const guarded = new GuardedTarget(target, new ProcessClock(time));
+  const controller = new AbortController();
+  const aborted = assert.rejects(guarded.delete('a', controller.signal));
+  controller.abort();
+  await aborted;
+  while (time.step());
+  await assert.rejects(guarded.put('b', []), { code: 'ERAFT_IO' });
+});

@@ -83,6 +83,8 @@ async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise
 async function testContinuousBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const machine = await sandbox.addMachine();
   await machine.start('eraft serve --data-dir ./data');
+  // A mistyped URL must not become a local directory.
+  await machine.run('! eraft backup enable s3:bucket/prefix', /ERAFT_CONFIG/);
   await machine.run(takeSnippet('backup enable').replace('/mnt', '.'), /is on/);
   await machine.retryUntil(takeSnippet('backup status'), /retention 30 days\nrecoverable: /);
   await machine.run('eraft status', /newest restore point/);

@@ -1,14 +1,10 @@
 // `eraft backup enable`, `disable` and `status`.
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
+import { parseBackupLocation } from '../../backup/location.js';
 import { formatDuration } from '../../base/format.js';
 import { formatBackupAge, formatPeriod } from '../../doctor/backup.js';
-import {
-  BACKUP_PERIOD_MS_MIN,
-  BACKUP_TARGET_LENGTH_MAX,
-  type BackupStatus,
-  isBackupTargetText,
-} from '../../proto/continuous-backup.js';
+import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
 import { parseDuration } from '../duration.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
@@ -32,12 +28,8 @@ function parsePeriod(name: string, text: string | undefined): number | undefined
 }
 
 async function enable(location: string, flags: EnableFlags, io: Io): Promise<ExitCode> {
-  const isDirectory = !location.includes('://');
-  const target = isDirectory && location !== '' ? resolve(location) : location;
-  if (!isBackupTargetText(target)) {
-    const reason = `it must have 1 to ${BACKUP_TARGET_LENGTH_MAX} printable characters`;
-    throw invalidValue('<location>', '…', reason, 'use a directory, or s3://bucket/prefix');
-  }
+  const isDirectory = parseBackupLocation(location).kind === 'directory';
+  const target = isDirectory ? resolve(location) : location;
   const fullEveryMs = parsePeriod('--full-every', flags.fullEvery);
   const retentionMs = parsePeriod('--retention', flags.retention);
   await withClient(flags, io, ({ cluster }) => cluster.setBackup({ target, fullEveryMs, retentionMs }));

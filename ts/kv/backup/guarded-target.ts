@@ -92,12 +92,9 @@ export class GuardedTarget implements BackupTarget {
       throwIfAborted(signal);
       if (this.#hung.size > 0) throw this.#stalledError();
       const operation = start(controller.signal);
-      const stopWatching = (): void => {
-        timer.cancel();
-        signal?.removeEventListener('abort', onAbort);
-      };
+      // The timer outlasts an abort, because the aborted operation may still hang.
       const abandon = (error: unknown): void => {
-        stopWatching();
+        signal?.removeEventListener('abort', onAbort);
         reject(error);
         controller.abort();
       };
@@ -113,7 +110,8 @@ export class GuardedTarget implements BackupTarget {
       let timer = this.#clock.after(STALL_MS, onTimer);
       signal?.addEventListener('abort', onAbort);
       void operation.then(resolve, reject).finally(() => {
-        stopWatching();
+        timer.cancel();
+        signal?.removeEventListener('abort', onAbort);
         this.#hung.delete(operation);
       });
     });
