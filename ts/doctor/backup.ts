@@ -25,7 +25,7 @@ export const checkBackup: Check = function* ({ status: { backup }, reachableNode
       code: 'backup-gap',
       severity: 'note',
       summary: `there are no restore points from ${formatPeriod(gap)}`,
-      explanation: 'backups were interrupted for longer than the shards keep their changes.',
+      explanation: 'no backup completed in that period, for example because the target or the cluster was unavailable.',
       remedy: 'Run `eraft backup status` to see which times can be restored.',
     };
   }

@@ -22,7 +22,7 @@ export function rangeDeletionEvent(first: Uint8Array, end: Uint8Array, deletedCo
 }
 
 export function flushEvent(isConfirmed: boolean): NewEvent {
-  return { type: 'flush', message: `deletion of all keys by FLUSHDB or FLUSHALL${isConfirmed ? '' : UNKNOWN_OUTCOME}` };
+  return { type: 'flush', message: `FLUSHDB of one database, or FLUSHALL${isConfirmed ? '' : UNKNOWN_OUTCOME}` };
 }
 
 const SETTING_ACTIONS = /^(nodes\.(voters|readLease)|shards\.(limits|replicas)|backup\..*)$/;

@@ -129,7 +129,10 @@ pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
             ErrorCode::DataVersion,
             "use the version of eraft that wrote it, or a newer one",
         ),
-        StoreError::Corrupted { .. } => (ErrorCode::DataDamaged, "restore a backup"),
+        StoreError::Corrupted { .. } => (
+            ErrorCode::DataDamaged,
+            "in a cluster, replace this node (eraft node replace); otherwise, restore a backup",
+        ),
         StoreError::Io { .. } | StoreError::DiskFull { .. } => (ErrorCode::Io, &*io_remedy),
         _ => (
             ErrorCode::from_wire_code(error.error_code()),
