@@ -38,6 +38,10 @@ const EXPRESSION_CASES: readonly (readonly [expression: string, result: unknown]
     '("%5d|%-5s|%05.1f|%#x|%c|%.2s|%g|%s|%i%%"):format(3.9, "a", 2.25, 255, 65, "xyz", 1e20, 0.1, "0x10")',
     ['    3|a    |002.2|0xff|A|xy|1e+20|0.1|16%'],
   ],
+  [
+    '("%#.2g|%.2g|%G|%+08g|%g|%g|%#g|%.0g"):format(99.9, 105, 1.5e-5, 0.25, 1200, 0, -2, 0.00012)',
+    ['1.0e+02|1e+02|1.5E-05|+0000.25|1200|0|-2.00000|0.0001'],
+  ],
   ['("%q"):format("a\\n\\0\\""), (pcall(string.format, "%100d", 1))', ['"a\\\n\\000\\""', null]],
 ];
 

@@ -114,6 +114,11 @@ impl Directive<'_> {
                 .as_bytes(),
             ));
         }
+        if self.conversion.eq_ignore_ascii_case(&b'g') {
+            return self
+                .resolve_general(host, number)?
+                .print_number(host, number);
+        }
         let template = self.to_c_template(is_integer);
         // As on x86-64, an unsigned directive prints a negative number in two's complement.
         let integer = match b"di".contains(&self.conversion) || number < 0.0 {
@@ -131,6 +136,38 @@ impl Directive<'_> {
         } as usize;
         host.charge(DIGIT_COST * length)?;
         Ok(text[..length].to_vec())
+    }
+
+    /// Returns the `%e` or `%f` directive that `%g` stands for (C17, §7.21.6.1). C libraries disagree
+    /// on the trailing zeros of `%g`: for `%#.2g` of 99.9, glibc prints `1.e+02` and musl `1.0e+02`.
+    fn resolve_general(&self, host: &mut dyn ScriptHost, number: f64) -> RedisResult<Self> {
+        let digits_max = self.precision.unwrap_or(6).max(1);
+        let scientific = Directive {
+            precision: Some(digits_max - 1),
+            conversion: b'e',
+            ..Directive::default()
+        };
+        let text = scientific.print_number(host, number.abs())?;
+        let text = String::from_utf8_lossy(&text);
+        let (mantissa, exponent) = text.split_once('e').expect("%e prints an exponent");
+        let exponent: isize = exponent.parse().expect("an exponent is an integer");
+        let fraction = mantissa.get(2..).unwrap_or("");
+        let decimals = match self.flags.contains(&b'#') {
+            true => fraction.len(),
+            false => fraction.trim_end_matches('0').len(),
+        };
+        let (conversion, precision) = match self.conversion {
+            _ if (-4..digits_max as isize).contains(&exponent) => {
+                (b'f', decimals.saturating_add_signed(-exponent))
+            }
+            b'G' => (b'E', decimals),
+            _ => (b'e', decimals),
+        };
+        Ok(Self {
+            conversion,
+            precision: Some(precision),
+            ..*self
+        })
     }
 
     /// Returns the directive for `snprintf`, without the flags that C leaves undefined for it.
