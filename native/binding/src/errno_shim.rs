@@ -3,7 +3,7 @@
 //! RocksDB treats a full disk as recoverable and every other write error as fatal. But an exceeded
 //! quota and a lack of file descriptors or memory are transient too. The linker (see build.rs)
 //! routes this addon's libc calls through the wrappers below, which change those errors to ENOSPC.
-//! eraft's own WAL is affected too, which is harmless because it treats those errors like ENOSPC.
+//! The WAL's writes are affected too, which is harmless because it treats those errors like ENOSPC.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::io;

@@ -1,9 +1,11 @@
 //! The operating system's file system. `O_DIRECT` and `fallocate` are used only on Linux.
 
+use std::ffi::{CString, c_int};
 use std::fs;
 use std::io::{self, IoSlice, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -28,6 +30,25 @@ fn open_with_retry<T>(attempts: u32, open: impl Fn() -> io::Result<T>) -> io::Re
         }
     }
     open()
+}
+
+/// Opens a file with `openat`. On musl, the standard library would call `open`, whose errors the
+/// addon changes for RocksDB (errno_shim.rs), so a lack of descriptors would look like a full disk.
+fn open_file(path: &Path, flags: c_int) -> io::Result<fs::File> {
+    let path = CString::new(path.as_os_str().as_bytes())?;
+    let flags = flags | libc::O_CLOEXEC;
+    loop {
+        // SAFETY: `path` ends with a zero byte, and outlives the call.
+        let fd = unsafe { libc::openat(libc::AT_FDCWD, path.as_ptr(), flags, 0o600) };
+        if fd >= 0 {
+            // SAFETY: the descriptor is new, so it has no other owner.
+            return Ok(unsafe { fs::File::from_raw_fd(fd) });
+        }
+        let error = io::Error::last_os_error();
+        if error.kind() != io::ErrorKind::Interrupted {
+            return Err(error);
+        }
+    }
 }
 
 /// Creates files with mode 0600 and directories with mode 0700. Refuses to open a file that is a
@@ -57,27 +78,15 @@ impl FileSystem for RealFileSystem {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let mut options = fs::OpenOptions::new();
-        options.read(true).mode(0o600);
-        let mut flags = libc::O_NOFOLLOW;
-        match mode {
-            OpenMode::Read => {}
-            OpenMode::Write => {
-                options.write(true);
-            }
-            OpenMode::Create => {
-                options.write(true).create_new(true);
-            }
-            OpenMode::Direct => {
-                options.write(true);
-                flags |= direct_flag()?;
-            }
-        }
-        options.custom_flags(flags);
-        Ok(Arc::new(RealFile(open_with_retry(
-            OPEN_ATTEMPTS_MAX,
-            || options.open(path),
-        )?)))
+        let flags = match mode {
+            OpenMode::Read => libc::O_RDONLY,
+            OpenMode::Write => libc::O_RDWR,
+            OpenMode::Create => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
+            OpenMode::Direct => libc::O_RDWR | direct_flag()?,
+        };
+        let open = || open_file(path, flags | libc::O_NOFOLLOW);
+        let file = open_with_retry(OPEN_ATTEMPTS_MAX, open)?;
+        Ok(Arc::new(RealFile(file)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -95,18 +104,12 @@ impl FileSystem for RealFileSystem {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        open_with_retry(DIR_SYNC_OPEN_ATTEMPTS_MAX, || fs::File::open(dir))?.sync_all()
+        let open = || open_file(dir, libc::O_RDONLY);
+        open_with_retry(DIR_SYNC_OPEN_ATTEMPTS_MAX, open)?.sync_all()
     }
 
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
-        let mut file = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .custom_flags(libc::O_NOFOLLOW)
-            .open(path)?;
+        let mut file = open_file(path, libc::O_RDWR | libc::O_CREAT | libc::O_NOFOLLOW)?;
         // SAFETY: `file` keeps the descriptor open during the call, and `flock` accesses no process
         // memory.
         if unsafe { libc::flock(file.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) } != 0 {
