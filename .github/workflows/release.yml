@@ -18,7 +18,7 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
-  # This job and the next restore no cache, so that only the tagged sources decide what is published.
+  # This job and the next restore no cache, so that an earlier workflow run cannot alter what is published.
   build:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90

@@ -43,7 +43,7 @@ const KINDS = [
   { flags: ['-O2'], files: /./ },
 ];
 
-/** The flags of the crate's build script for Linux and macOS, with warnings turned off. */
+/** The flags of the crate's build script for Linux and macOS, with warnings turned off and two more defines. */
 function flags({ os, arch }, { rocksdb, lz4, zstd }) {
   const platform =
     os === 'darwin'

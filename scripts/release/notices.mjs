@@ -29,7 +29,8 @@ const VENDORED_LIBRARIES = [
 const INTRODUCTION = `eraft contains the following software of others. Components with the same notice are listed together.
 
 The addon also contains the Rust standard library (MIT OR Apache-2.0). Its release builds for Linux contain LLVM's
-libc++, libc++abi and libunwind (Apache-2.0 WITH LLVM-exception) and Zig's compiler runtime (MIT).`;
+libc++, libc++abi and libunwind (Apache-2.0 WITH LLVM-exception) and Zig's compiler runtime (MIT, Copyright (c) Zig
+contributors).`;
 
 /** Returns a licence file, or the comment of a C header that holds the licence. */
 function readNotice(path) {

@@ -1,5 +1,5 @@
-// `npm run pack:all` writes the npm packages for this machine to build/packages. With `--release`, it packs the addons
-// in build/release instead of the one that `npm run build` made: those of the platforms that follow, or else of all.
+// `npm run pack:all` writes the npm packages for this machine to build/packages. With `--release [PLATFORM...]`, it
+// packs the addons in build/release instead of the one that `npm run build` made. The default is all platforms.
 //
 // A release consists of the main package, which has no native code, and one package per platform that holds only the
 // addon. The main package lists those as optional dependencies, and npm installs the matching one. In contrast, plain

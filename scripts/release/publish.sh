@@ -13,6 +13,11 @@ version=${tag#v}
 dist_tag=latest
 is_prerelease=false
 if [[ $version == *-* ]]; then dist_tag=next is_prerelease=true; fi
+# A fix for an older version must not replace the newest one as the default.
+newest=$(npm view eraft version 2>/dev/null || true)
+if [ "$dist_tag" = latest ] && ! printf '%s\n' "${newest%%-*}" "$version" | sort --version-sort --check=quiet; then
+  dist_tag=maintenance
+fi
 
 registry=$(npm config get registry)
 credentials=()
@@ -27,4 +32,8 @@ for file in eraft-{linux,darwin}-*.tgz "eraft-$version.tgz"; do
 done
 
 sha256sum eraft-* >SHA256SUMS
-gh release create "$tag" --verify-tag --generate-notes --prerelease="$is_prerelease" eraft-* SHA256SUMS
+if gh release view "$tag" >/dev/null 2>&1; then
+  gh release upload "$tag" --clobber eraft-* SHA256SUMS
+else
+  gh release create "$tag" --verify-tag --generate-notes --prerelease="$is_prerelease" eraft-* SHA256SUMS
+fi

@@ -18,7 +18,8 @@ import { addonPath, HOST, MANIFEST, PACKAGES } from './platforms.mjs';
 const USAGE = `usage: npm run pack:server -- [options]
 
   --out DIR   where to write the archive (default: build/packages)
-  --uws DIR   bundle this copy of uWebSockets.js instead of downloading its authors' build, or none with --uws none
+  --uws DIR   bundle this copy of uWebSockets.js instead of downloading its authors' build
+  --uws none  do not bundle uWebSockets.js
   --release   use the addon of 'npm run release:addon', and fail without the authors' build of uWebSockets.js
 `;
 
@@ -76,40 +77,56 @@ function addEraft(lib, isRelease) {
   return packages.map(componentOf);
 }
 
-function addUws(lib, dir) {
+async function addUws(lib, dir, isRelease) {
   if (dir === undefined) return [];
+  const missing = UWS_FILES.find((file) => !existsSync(join(dir, file)));
+  if (missing) {
+    const advice = 'Use a Node that it supports, or pass --uws with another copy, or --uws none';
+    throw new Failure(`uWebSockets.js has no ${missing}, which Node ${process.version} needs. ${advice}`);
+  }
   copyFiles(dir, UWS_FILES, join(lib, 'node_modules/uWebSockets.js'));
   const { version } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'));
-  return [componentOf({ name: 'uWebSockets.js', version, license: 'Apache-2.0', dir })];
+  const component = componentOf({ name: 'uWebSockets.js', version, license: 'Apache-2.0', dir });
+  if (isRelease) component.notices.push(...(await uwsLibraryNotices(dir)));
+  return [component];
 }
 
-function checkedUws(dir) {
-  const missing = UWS_FILES.find((file) => !existsSync(join(dir, file)));
-  if (missing) throw new Failure(`the uWebSockets.js in ${dir} has no ${missing}, which Node ${process.version} needs`);
-  return dir;
+/** The binary of uWebSockets.js contains BoringSSL and lsquic, whose licences are only in the submodules of its source. */
+async function uwsLibraryNotices(clone) {
+  await git(clone, 'fetch', '--depth=1', 'origin', readFileSync(join(clone, 'source_commit'), 'utf8').trim());
+  await git(clone, 'checkout', 'FETCH_HEAD');
+  await git(clone, 'submodule', 'update', '--init', '--recursive', '--depth=1');
+  const files = (await git(clone, 'ls-files', '--recurse-submodules')).match(/^.*\/LICENSE(\.\w+)?$/gm);
+  return files.map((file) => `${file}:\n\n${readFileSync(join(clone, file), 'utf8')}`);
 }
 
-async function downloadUws() {
+function git(cwd, ...args) {
+  return run('git', args, { cwd, env: { GIT_TERMINAL_PROMPT: '0' }, timeout: DOWNLOAD_TIMEOUT_MS });
+}
+
+async function downloadUws(isRequired) {
   const dir = createTempDir();
-  const options = { env: { GIT_TERMINAL_PROMPT: '0' }, timeout: DOWNLOAD_TIMEOUT_MS };
-  await run('git', ['clone', '--quiet', '--depth=1', `--branch=${UWS.tag}`, UWS.repository, dir], options);
-  const commit = (await run('git', ['rev-parse', 'HEAD'], { cwd: dir })).trim();
-  if (commit !== UWS.commit) throw new Failure(`the tag ${UWS.tag} points to ${commit} instead of ${UWS.commit}`);
-  return checkedUws(dir);
+  try {
+    await git(dir, 'clone', '--quiet', '--depth=1', `--branch=${UWS.tag}`, UWS.repository, '.');
+  } catch (error) {
+    if (isRequired) throw error;
+    const advice = 'To bundle a copy that you have, pass --uws DIR';
+    process.stderr.write(
+      `${error.output}eraft: cannot download uWebSockets.js, so the server will use ws. ${advice}\n`,
+    );
+    return undefined;
+  }
+  const commit = (await git(dir, 'rev-parse', 'HEAD')).trim();
+  if (commit === UWS.commit) return dir;
+  const advice = 'Review that commit and pin it in scripts/release/server.mjs, or pass --uws none';
+  throw new Failure(`uWebSockets.js ${UWS.tag} is commit ${commit} instead of ${UWS.commit}. ${advice}`);
 }
 
 /** Returns the directory of the uWebSockets.js to bundle. The copy that the tests use is never chosen by default. */
 async function findUws({ uws, release }) {
-  if (uws === undefined) return release ? downloadUws() : downloadUws().catch(warnWithoutUws);
+  if (uws === undefined) return downloadUws(release);
   if (release) throw new Failure("a release bundles only the authors' build of uWebSockets.js. Omit --uws");
-  return uws === 'none' ? undefined : checkedUws(resolve(uws));
-}
-
-function warnWithoutUws(error) {
-  process.stderr.write(
-    `${error.output ?? ''}eraft: cannot get uWebSockets.js from its authors: ${error.message}\n` +
-      'The server will use ws instead. To bundle a copy of uWebSockets.js that you have, pass --uws DIR.\n',
-  );
+  return uws === 'none' ? undefined : resolve(uws);
 }
 
 /** Archives `dir`/eraft. When root extracts it, all users can read the files, and only root can change them. */
@@ -124,7 +141,7 @@ async function packServer(options) {
   const uws = await findUws(options);
   const dir = createTempDir();
   const [top, lib] = [join(dir, 'eraft'), join(dir, 'eraft/lib')];
-  const components = [...addNode(lib), ...addEraft(lib, options.release), ...addUws(lib, uws)];
+  const components = [...addNode(lib), ...addEraft(lib, options.release), ...(await addUws(lib, uws, options.release))];
   copyFiles(ROOT, ['LICENSE', 'README.md', 'CHANGELOG.md', 'deploy', 'docs'], top);
   writeFileSync(join(top, NOTICES_FILE), await thirdPartyNotices(components));
   mkdirSync(join(top, 'bin'));

@@ -19,6 +19,9 @@ import { Store } from 'eraft';
 const store = await Store.open({ dir: 'data', thread: 'worker', timeoutMs: 60_000 });
 await store.put('greeting', 'hello');
 assert.equal(await store.as('utf8', 'utf8').get('greeting'), 'hello');
+// Replicas on different platforms must compute and print the same numbers.
+const script = `return table.concat({ 2 ^ 0.5, 0 / 0, 100000000000005, ('%#.2g %.1f'):format(99.9, 2.25) }, ' ')`;
+assert.equal(String(await store.redis('EVAL', script, '0')), '1.4142135623731 nan 1e+14 1.0e+02 2.2');
 await store.close();
 PROGRAM
 node embed.mjs
