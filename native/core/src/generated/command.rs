@@ -6,1305 +6,1204 @@ extern crate alloc;
 #[allow(unused_imports, dead_code)]
 pub mod eraft {
 
-    extern crate alloc;
-    #[allow(unused_imports, dead_code)]
-    pub mod command {
-
-        extern crate alloc;
-
-        /// One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
-        ///
-        /// ```text
-        /// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
-        ///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal, 46 reclaimPages.
-        ///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
-        ///       22 countIs), then operations of kinds 1 to 4.
-        ///       Sub-commands of redis: 20 uses, 21 unchanged.
-        ///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
-        ///       its own batch. See docs/internals/log-format.md.
-        /// flags: bit 0: return the previous entry (put and delete, outside transactions).
-        ///               Earlier requests of the same run are in flight (redis).
-        ///        bit 1: delete from the end of the range (deleteRange with a limit).
-        ///               Return the result (append, delete and increment inside transactions).
-        ///               The value has a preamble (redis).
-        ///        bit 2: reply in RESP3 (redis).
-        ///        bit 3: do nothing if a watched key has changed (redis).
-        ///        bit 4: the value starts with an ACL scope (redis).
-        ///        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
-        ///               on none.
-        ///        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
-        /// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
-        /// number: increment: the amount to add, within +-(2^53 - 1).
-        ///         revisionIs: the expected revision, or 0 to expect no entry.
-        ///         countIs: the expected number of live keys in a range, whose bounds are given as for deleteRange.
-        ///         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
-        ///         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
-        ///         redis, users: see below. Otherwise 0.
-        /// ```
-        ///
-        /// Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
-        /// retainChanges, revisionIs, exists and absent have no value.
-        ///
-        /// ```text
-        /// increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
-        /// transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
-        ///                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
-        ///                in a batch without a session.
-        /// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
-        ///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
-        /// expire:        deletes the key if it has expired. Without a key, it only advances log time.
-        /// reclaimPages:  the value is a list of u64 page numbers. Deletes those pages of the key that are unreferenced.
-        /// retainChanges: makes the key's shard record its change log for the next few minutes.
-        /// lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
-        /// deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
-        /// redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
-        ///                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
-        ///                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
-        ///                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
-        /// uses:          names another key of the request. In a retry, the value is a page hint and number a random seed.
-        /// unchanged:     the value is the version of the key that WATCH returned.
-        /// users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
-        ///                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
-        ///                A system scan that starts at `users` reads only that key.
-        /// ```
-        // struct CommandHeader, aligned to 8
-        #[repr(transparent)]
-        #[derive(Clone, Copy, PartialEq)]
-        pub struct CommandHeader(pub [u8; 24]);
-        impl Default for CommandHeader {
-            fn default() -> Self {
-                Self([0; 24])
-            }
-        }
-        impl ::core::fmt::Debug for CommandHeader {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
-                f.debug_struct("CommandHeader")
-                    .field("kind", &self.kind())
-                    .field("flags", &self.flags())
-                    .field("parts", &self.parts())
-                    .field("key_length", &self.key_length())
-                    .field("value_length", &self.value_length())
-                    .field("reserved", &self.reserved())
-                    .field("number", &self.number())
-                    .finish()
-            }
-        }
-
-        impl ::flatbuffers::SimpleToVerifyInSlice for CommandHeader {}
-        impl<'a> ::flatbuffers::Follow<'a> for CommandHeader {
-            type Inner = &'a CommandHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { <&'a CommandHeader>::follow(buf, loc) }
-            }
-        }
-        impl<'a> ::flatbuffers::Follow<'a> for &'a CommandHeader {
-            type Inner = &'a CommandHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { ::flatbuffers::follow_cast_ref::<CommandHeader>(buf, loc) }
-            }
-        }
-        impl<'b> ::flatbuffers::Push for CommandHeader {
-            type Output = CommandHeader;
-            #[inline]
-            unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
-                let src = unsafe {
-                    ::core::slice::from_raw_parts(
-                        self as *const CommandHeader as *const u8,
-                        <Self as ::flatbuffers::Push>::size(),
-                    )
-                };
-                dst.copy_from_slice(src);
-            }
-            #[inline]
-            fn alignment() -> ::flatbuffers::PushAlignment {
-                ::flatbuffers::PushAlignment::new(8)
-            }
-        }
-
-        impl<'a> ::flatbuffers::Verifiable for CommandHeader {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.in_buffer::<Self>(pos)
-            }
-        }
-
-        impl<'a> CommandHeader {
-            #[allow(clippy::too_many_arguments)]
-            pub fn new(
-                kind: u8,
-                flags: u8,
-                parts: u16,
-                key_length: u32,
-                value_length: u32,
-                reserved: u32,
-                number: i64,
-            ) -> Self {
-                let mut s = Self([0; 24]);
-                s.set_kind(kind);
-                s.set_flags(flags);
-                s.set_parts(parts);
-                s.set_key_length(key_length);
-                s.set_value_length(value_length);
-                s.set_reserved(reserved);
-                s.set_number(number);
-                s
-            }
-
-            pub fn kind(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[0..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_kind(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[0..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn flags(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[1..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_flags(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[1..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn parts(&self) -> u16 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u16 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[2..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_parts(&mut self, x: u16) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[2..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn key_length(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[4..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_key_length(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[4..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn value_length(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[8..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_value_length(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[8..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn reserved(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[12..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_reserved(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[12..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn number(&self) -> i64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <i64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[16..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_number(&mut self, x: i64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[16..].as_mut_ptr(),
-                        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-        }
-
-        /// The result of one command, or one failed condition of a transaction, in 24 bytes.
-        ///
-        /// ```text
-        /// status: 0 ok. Only this status means that the command changed anything.
-        ///         1 a condition failed.
-        ///         2 the stored value is not a number (increment).
-        ///         3 a limit was exceeded (append, increment, deleteRange).
-        ///         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
-        ///         5 the key holds a collection (append, increment, lock, valueIs).
-        ///         A transaction has status 2 to 5 if one of its operations has.
-        /// flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
-        ///        bit 1: this is a failed condition of the preceding transact result.
-        ///        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
-        ///        bits 3 to 5: the entry's type, as in EntryHeader.
-        /// count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
-        ///        the conditions.
-        /// revision: the entry's revision, or 0 if no entry is present.
-        /// number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
-        ///         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
-        ///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
-        ///         lock, renew: the fencing token, or 0 if the lock is not held.
-        ///         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
-        /// ```
-        ///
-        /// If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
-        /// them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
-        ///
-        /// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
-        /// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
-        ///
-        /// A Redis request also has status 4 if its reply does not fit, if an earlier request of its run had that status, or if
-        /// the shard lacks one of its scripts. In the last case, `number` is negated.
-        ///
-        /// Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
-        ///
-        /// ```text
-        /// 0  the value is a list of RESP replies.
-        /// 1  the same, but a watched key has changed.
-        /// 2  rolled back. The value is the reason.
-        /// ```
-        /// If it lacks keys or pages of another shard, it must be retried, and the value reports them (store/txn/discovery.rs).
-        // struct CommandResult, aligned to 8
-        #[repr(transparent)]
-        #[derive(Clone, Copy, PartialEq)]
-        pub struct CommandResult(pub [u8; 24]);
-        impl Default for CommandResult {
-            fn default() -> Self {
-                Self([0; 24])
-            }
-        }
-        impl ::core::fmt::Debug for CommandResult {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
-                f.debug_struct("CommandResult")
-                    .field("status", &self.status())
-                    .field("flags", &self.flags())
-                    .field("count", &self.count())
-                    .field("value_length", &self.value_length())
-                    .field("revision", &self.revision())
-                    .field("number", &self.number())
-                    .finish()
-            }
-        }
-
-        impl ::flatbuffers::SimpleToVerifyInSlice for CommandResult {}
-        impl<'a> ::flatbuffers::Follow<'a> for CommandResult {
-            type Inner = &'a CommandResult;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { <&'a CommandResult>::follow(buf, loc) }
-            }
-        }
-        impl<'a> ::flatbuffers::Follow<'a> for &'a CommandResult {
-            type Inner = &'a CommandResult;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { ::flatbuffers::follow_cast_ref::<CommandResult>(buf, loc) }
-            }
-        }
-        impl<'b> ::flatbuffers::Push for CommandResult {
-            type Output = CommandResult;
-            #[inline]
-            unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
-                let src = unsafe {
-                    ::core::slice::from_raw_parts(
-                        self as *const CommandResult as *const u8,
-                        <Self as ::flatbuffers::Push>::size(),
-                    )
-                };
-                dst.copy_from_slice(src);
-            }
-            #[inline]
-            fn alignment() -> ::flatbuffers::PushAlignment {
-                ::flatbuffers::PushAlignment::new(8)
-            }
-        }
-
-        impl<'a> ::flatbuffers::Verifiable for CommandResult {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.in_buffer::<Self>(pos)
-            }
-        }
-
-        impl<'a> CommandResult {
-            #[allow(clippy::too_many_arguments)]
-            pub fn new(
-                status: u8,
-                flags: u8,
-                count: u16,
-                value_length: u32,
-                revision: u64,
-                number: i64,
-            ) -> Self {
-                let mut s = Self([0; 24]);
-                s.set_status(status);
-                s.set_flags(flags);
-                s.set_count(count);
-                s.set_value_length(value_length);
-                s.set_revision(revision);
-                s.set_number(number);
-                s
-            }
-
-            pub fn status(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[0..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_status(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[0..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn flags(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[1..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_flags(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[1..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn count(&self) -> u16 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u16 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[2..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_count(&mut self, x: u16) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[2..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn value_length(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[4..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_value_length(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[4..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn revision(&self) -> u64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[8..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_revision(&mut self, x: u64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[8..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn number(&self) -> i64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <i64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[16..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_number(&mut self, x: i64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[16..].as_mut_ptr(),
-                        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-        }
-
-        /// One entry of a ReadResult or ScanPage, in 16 bytes.
-        ///
-        /// ```text
-        /// key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
-        ///                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
-        ///                                      string has a value.
-        ///                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
-        ///                       bit 30: the value is omitted because the reply would be too large (point reads only).
-        ///                               `value_length` is still its length.
-        ///                       bit 31: the entry is present.
-        /// ```
-        // struct EntryHeader, aligned to 8
-        #[repr(transparent)]
-        #[derive(Clone, Copy, PartialEq)]
-        pub struct EntryHeader(pub [u8; 16]);
-        impl Default for EntryHeader {
-            fn default() -> Self {
-                Self([0; 16])
-            }
-        }
-        impl ::core::fmt::Debug for EntryHeader {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
-                f.debug_struct("EntryHeader")
-                    .field("value_length", &self.value_length())
-                    .field("key_length_and_flags", &self.key_length_and_flags())
-                    .field("revision", &self.revision())
-                    .finish()
-            }
-        }
-
-        impl ::flatbuffers::SimpleToVerifyInSlice for EntryHeader {}
-        impl<'a> ::flatbuffers::Follow<'a> for EntryHeader {
-            type Inner = &'a EntryHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { <&'a EntryHeader>::follow(buf, loc) }
-            }
-        }
-        impl<'a> ::flatbuffers::Follow<'a> for &'a EntryHeader {
-            type Inner = &'a EntryHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { ::flatbuffers::follow_cast_ref::<EntryHeader>(buf, loc) }
-            }
-        }
-        impl<'b> ::flatbuffers::Push for EntryHeader {
-            type Output = EntryHeader;
-            #[inline]
-            unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
-                let src = unsafe {
-                    ::core::slice::from_raw_parts(
-                        self as *const EntryHeader as *const u8,
-                        <Self as ::flatbuffers::Push>::size(),
-                    )
-                };
-                dst.copy_from_slice(src);
-            }
-            #[inline]
-            fn alignment() -> ::flatbuffers::PushAlignment {
-                ::flatbuffers::PushAlignment::new(8)
-            }
-        }
-
-        impl<'a> ::flatbuffers::Verifiable for EntryHeader {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.in_buffer::<Self>(pos)
-            }
-        }
-
-        impl<'a> EntryHeader {
-            #[allow(clippy::too_many_arguments)]
-            pub fn new(value_length: u32, key_length_and_flags: u32, revision: u64) -> Self {
-                let mut s = Self([0; 16]);
-                s.set_value_length(value_length);
-                s.set_key_length_and_flags(key_length_and_flags);
-                s.set_revision(revision);
-                s
-            }
-
-            pub fn value_length(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[0..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_value_length(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[0..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn key_length_and_flags(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[4..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_key_length_and_flags(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[4..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn revision(&self) -> u64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[8..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_revision(&mut self, x: u64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[8..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-        }
-
-        /// One change, in 24 bytes. Its key and value follow without padding.
-        ///
-        /// ```text
-        /// kind: 1 put, 2 delete, 4 touch (no value).
-        ///       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
-        ///       5 lock available: the lock request that `key` identifies is now first in the queue.
-        ///       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
-        ///       Bit 7 is a flag of a put: the remaining TTL in ms follows the value, as a u64.
-        /// cause: 0 a write, 1 expiry. Other values identify Redis commands.
-        /// position: the change's position in the change log, or 0 for a current value from the initial scan.
-        /// ```
-        // struct ChangeHeader, aligned to 8
-        #[repr(transparent)]
-        #[derive(Clone, Copy, PartialEq)]
-        pub struct ChangeHeader(pub [u8; 24]);
-        impl Default for ChangeHeader {
-            fn default() -> Self {
-                Self([0; 24])
-            }
-        }
-        impl ::core::fmt::Debug for ChangeHeader {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
-                f.debug_struct("ChangeHeader")
-                    .field("kind", &self.kind())
-                    .field("cause", &self.cause())
-                    .field("key_length", &self.key_length())
-                    .field("value_length", &self.value_length())
-                    .field("revision", &self.revision())
-                    .field("position", &self.position())
-                    .finish()
-            }
-        }
-
-        impl ::flatbuffers::SimpleToVerifyInSlice for ChangeHeader {}
-        impl<'a> ::flatbuffers::Follow<'a> for ChangeHeader {
-            type Inner = &'a ChangeHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { <&'a ChangeHeader>::follow(buf, loc) }
-            }
-        }
-        impl<'a> ::flatbuffers::Follow<'a> for &'a ChangeHeader {
-            type Inner = &'a ChangeHeader;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                unsafe { ::flatbuffers::follow_cast_ref::<ChangeHeader>(buf, loc) }
-            }
-        }
-        impl<'b> ::flatbuffers::Push for ChangeHeader {
-            type Output = ChangeHeader;
-            #[inline]
-            unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
-                let src = unsafe {
-                    ::core::slice::from_raw_parts(
-                        self as *const ChangeHeader as *const u8,
-                        <Self as ::flatbuffers::Push>::size(),
-                    )
-                };
-                dst.copy_from_slice(src);
-            }
-            #[inline]
-            fn alignment() -> ::flatbuffers::PushAlignment {
-                ::flatbuffers::PushAlignment::new(8)
-            }
-        }
-
-        impl<'a> ::flatbuffers::Verifiable for ChangeHeader {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.in_buffer::<Self>(pos)
-            }
-        }
-
-        impl<'a> ChangeHeader {
-            #[allow(clippy::too_many_arguments)]
-            pub fn new(
-                kind: u8,
-                cause: u8,
-                key_length: u16,
-                value_length: u32,
-                revision: u64,
-                position: u64,
-            ) -> Self {
-                let mut s = Self([0; 24]);
-                s.set_kind(kind);
-                s.set_cause(cause);
-                s.set_key_length(key_length);
-                s.set_value_length(value_length);
-                s.set_revision(revision);
-                s.set_position(position);
-                s
-            }
-
-            pub fn kind(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[0..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_kind(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[0..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn cause(&self) -> u8 {
-                let mut mem =
-                    ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit(
-                    );
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[1..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_cause(&mut self, x: u8) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[1..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn key_length(&self) -> u16 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u16 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[2..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_key_length(&mut self, x: u16) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[2..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn value_length(&self) -> u32 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u32 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[4..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_value_length(&mut self, x: u32) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[4..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn revision(&self) -> u64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[8..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_revision(&mut self, x: u64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[8..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-
-            pub fn position(&self) -> u64 {
-                let mut mem = ::core::mem::MaybeUninit::<
-                    <u64 as ::flatbuffers::EndianScalar>::Scalar,
-                >::uninit();
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                ::flatbuffers::EndianScalar::from_little_endian(unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        self.0[16..].as_ptr(),
-                        mem.as_mut_ptr() as *mut u8,
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                    mem.assume_init()
-                })
-            }
-
-            pub fn set_position(&mut self, x: u64) {
-                let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
-                // Safety:
-                // Created from a valid Table for this object
-                // Which contains a valid value in this slot
-                unsafe {
-                    ::core::ptr::copy_nonoverlapping(
-                        &x_le as *const _ as *const u8,
-                        self.0[16..].as_mut_ptr(),
-                        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
-                    );
-                }
-            }
-        }
-
-        pub enum CommandBatchOffset {}
-        #[derive(Copy, Clone, PartialEq)]
-
-        /// The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
-        /// at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
-        ///
-        /// session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
-        /// that has session 0 and a single register command. That command's revision is the session id.
-        ///
-        /// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
-        /// results.
-        ///
-        /// acknowledged: the results up to and including this sequence may be discarded. It must hold that acknowledged <
-        /// sequence <= acknowledged + LIMITS.sessionWindow. All three numbers are below 2^53.
-        ///
-        /// secret: a random value that the client chooses at registration and repeats in every batch, so that other clients
-        /// cannot use the session. It is nonzero exactly if the batch has a session or a register command.
-        ///
-        /// system: the commands address system keys instead of client keys.
-        pub struct CommandBatch<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
-
-        impl<'a> ::flatbuffers::Follow<'a> for CommandBatch<'a> {
-            type Inner = CommandBatch<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
-
-        impl<'a> CommandBatch<'a> {
-            pub const VT_SESSION: ::flatbuffers::VOffsetT = 4;
-            pub const VT_SEQUENCE: ::flatbuffers::VOffsetT = 6;
-            pub const VT_ACKNOWLEDGED: ::flatbuffers::VOffsetT = 8;
-            pub const VT_SECRET: ::flatbuffers::VOffsetT = 10;
-            pub const VT_COMMANDS: ::flatbuffers::VOffsetT = 12;
-            pub const VT_DATA: ::flatbuffers::VOffsetT = 14;
-            pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 16;
-
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                CommandBatch { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args CommandBatchArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<CommandBatch<'bldr>> {
-                let mut builder = CommandBatchBuilder::new(_fbb);
-                builder.add_secret(args.secret);
-                builder.add_acknowledged(args.acknowledged);
-                builder.add_sequence(args.sequence);
-                builder.add_session(args.session);
-                if let Some(x) = args.data {
-                    builder.add_data(x);
-                }
-                if let Some(x) = args.commands {
-                    builder.add_commands(x);
-                }
-                builder.add_system(args.system);
-                builder.finish()
-            }
-
-            #[inline]
-            pub fn session(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(CommandBatch::VT_SESSION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn sequence(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(CommandBatch::VT_SEQUENCE, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn acknowledged(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(CommandBatch::VT_ACKNOWLEDGED, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn secret(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(CommandBatch::VT_SECRET, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn commands(&self) -> Option<::flatbuffers::Vector<'a, CommandHeader>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<
-                        ::flatbuffers::Vector<'a, CommandHeader>,
-                    >>(CommandBatch::VT_COMMANDS, None)
-                }
-            }
-            #[inline]
-            pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            CommandBatch::VT_DATA,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn system(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(CommandBatch::VT_SYSTEM, Some(false))
-                        .unwrap()
-                }
-            }
-        }
-
-        impl ::flatbuffers::Verifiable for CommandBatch<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
+extern crate alloc;
+#[allow(unused_imports, dead_code)]
+pub mod command {
+
+extern crate alloc;
+
+/// One command or sub-command, in 24 bytes. Sub-commands directly follow the header of their transact or redis command.
+///
+/// ```text
+/// kind: 1 put, 2 append, 3 delete, 4 increment, 5 deleteRange, 6 transact, 7 register, 8 touch, 9 expire,
+///       10 retainChanges, 11 lock, 12 renew, 13 unlock, 14 redis, 15 users, 32 journal, 46 reclaimPages.
+///       Sub-commands of transact: first the conditions (16 revisionIs, 17 valueIs, 18 exists, 19 absent,
+///       22 countIs), then operations of kinds 1 to 4.
+///       Sub-commands of redis: 20 uses, 21 unchanged.
+///       Two-phase commit steps: 33 prepare, 34 import, 35 decide, 36 resolve, 37 forget. Only nodes send them, each in
+///       its own batch. See docs/internals/log-format.md.
+/// flags: bit 0: return the previous entry (put and delete, outside transactions).
+///               Earlier requests of the same run are in flight (redis).
+///        bit 1: delete from the end of the range (deleteRange with a limit).
+///               Return the result (append, delete and increment inside transactions).
+///               The value has a preamble (redis).
+///        bit 2: reply in RESP3 (redis).
+///        bit 3: do nothing if a watched key has changed (redis).
+///        bit 4: the value starts with an ACL scope (redis).
+///        bit 5: cross-shard, so the keys may be in any shard (kinds 1 to 4, 6, 8, 14). Set on all commands of a batch or
+///               on none.
+///        bit 6: keep the key's TTL; `number` applies only if it has none (put, also inside transactions).
+/// parts: the number of sub-commands, for transact (at least 1) and redis. Otherwise 0.
+/// number: increment: the amount to add, within +-(2^53 - 1).
+///         revisionIs: the expected revision, or 0 to expect no entry.
+///         countIs: the expected number of live keys in a range, whose bounds are given as for deleteRange.
+///         deleteRange: the maximum number of keys to delete, or -1 for all, up to LIMITS.deleteRangeKeysMax.
+///         put, touch, lock, renew: the TTL in ms. 0 means no expiry, which locks do not allow.
+///         redis, users: see below. Otherwise 0.
+/// ```
+///
+/// Unused lengths must be 0. Transact and register have no key. Delete, register, touch, expire,
+/// retainChanges, revisionIs, exists and absent have no value.
+///
+/// ```text
+/// increment:     the value is empty, or a u64 TTL in ms that is applied if the key has no TTL yet.
+/// transact:      the value is empty, or an idempotency key: 16-byte hashes of the user, the key and the request, and
+///                the table's size limit as a u64. `number` is then the retention in ms, and the command must be alone
+///                in a batch without a session.
+/// journal:       increments the key by 1 and returns the new count. Stores the value under the key followed by that
+///                count as a big-endian u64. Fails with status 3 if a shard boundary lies among those keys.
+/// expire:        deletes the key if it has expired. Without a key, it only advances log time.
+/// reclaimPages:  the value is a list of u64 page numbers. Deletes those pages of the key that are unreferenced.
+/// retainChanges: makes the key's shard record its change log for the next few minutes.
+/// lock, renew, unlock: the value is a 16-byte lock request id. For lock, the value to store follows it.
+/// deleteRange:   the key is the inclusive start and the value is the exclusive end. Empty means unbounded.
+/// redis:         the key is one of the keys used, and number is Unix time in ms. The value is a list of Redis commands,
+///                each a list of arguments. Every list item is encoded as | length u32 | item |. An ACL scope is two
+///                lists of at most 64 prefixes each, for readable and for writable keys. The preamble follows it: a list
+///                of an 8-byte run id and the sources of scripts to store. `evalsha` names a script by its SHA-256.
+/// uses:          names another key of the request. In a retry, the value is a page hint and number a random seed.
+/// unchanged:     the value is the version of the key that WATCH returned.
+/// users:         replaces the system key `users` with the value if number equals its revision (0 if it is absent), and
+///                then returns number 1. It has no key, requires `system`, and is also allowed before the first split.
+///                A system scan that starts at `users` reads only that key.
+/// ```
+// struct CommandHeader, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct CommandHeader(pub [u8; 24]);
+impl Default for CommandHeader { 
+  fn default() -> Self { 
+    Self([0; 24])
+  }
+}
+impl ::core::fmt::Debug for CommandHeader {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("CommandHeader")
+      .field("kind", &self.kind())
+      .field("flags", &self.flags())
+      .field("parts", &self.parts())
+      .field("key_length", &self.key_length())
+      .field("value_length", &self.value_length())
+      .field("reserved", &self.reserved())
+      .field("number", &self.number())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for CommandHeader {}
+impl<'a> ::flatbuffers::Follow<'a> for CommandHeader {
+  type Inner = &'a CommandHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a CommandHeader>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a CommandHeader {
+  type Inner = &'a CommandHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<CommandHeader>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for CommandHeader {
+    type Output = CommandHeader;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const CommandHeader as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for CommandHeader {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> CommandHeader {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    kind: u8,
+    flags: u8,
+    parts: u16,
+    key_length: u32,
+    value_length: u32,
+    reserved: u32,
+    number: i64,
+  ) -> Self {
+    let mut s = Self([0; 24]);
+    s.set_kind(kind);
+    s.set_flags(flags);
+    s.set_parts(parts);
+    s.set_key_length(key_length);
+    s.set_value_length(value_length);
+    s.set_reserved(reserved);
+    s.set_number(number);
+    s
+  }
+
+  pub fn kind(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_kind(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn flags(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[1..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_flags(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[1..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn parts(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[2..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_parts(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[2..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn key_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[4..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_key_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[4..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn value_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_value_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn reserved(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[12..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_reserved(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[12..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn number(&self) -> i64 {
+    let mut mem = ::core::mem::MaybeUninit::<<i64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[16..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_number(&mut self, x: i64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[16..].as_mut_ptr(),
+        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
+/// The result of one command, or one failed condition of a transaction, in 24 bytes.
+///
+/// ```text
+/// status: 0 ok. Only this status means that the command changed anything.
+///         1 a condition failed.
+///         2 the stored value is not a number (increment).
+///         3 a limit was exceeded (append, increment, deleteRange).
+///         4 not executed, because the log entry's cost budget was used up. A retry may succeed.
+///         5 the key holds a collection (append, increment, lock, valueIs).
+///         A transaction has status 2 to 5 if one of its operations has.
+/// flags: bit 0: an entry is present, with its revision and `value_length` bytes of data.
+///        bit 1: this is a failed condition of the preceding transact result.
+///        bit 2: the entry's value is omitted because the reply would be too large. `value_length` is still its length.
+///        bits 3 to 5: the entry's type, as in EntryHeader.
+/// count: for a failed transact, the number of failed conditions that follow. For a failed condition, its index among
+///        the conditions.
+/// revision: the entry's revision, or 0 if no entry is present.
+/// number: append: the new length. increment: the new value. deleteRange: the number of deleted keys.
+///         transact with status 2, 3 or 5: the index of the failed operation, or -1 for a condition.
+///         touch, unlock: 1 on success, 0 if the key is absent or the caller does not hold the lock.
+///         lock, renew: the fencing token, or 0 if the lock is not held.
+///         a previous entry or failed condition: the entry's remaining TTL in ms, or 0 if it has none.
+/// ```
+///
+/// If operations of a successful transact ask for their results, it returns an entry whose value has an i64 for each of
+/// them: the new length or value, or for a delete 1 if the key existed, 0 if not, and -1 if that was not checked.
+///
+/// RetainChanges, and a lock that must wait, return an entry that describes the end of the change log. Its revision is
+/// the position, and its value is | group u32 | cluster id, 16 bytes | end key of the shard |.
+///
+/// A Redis request also has status 4 if its reply does not fit, if an earlier request of its run had that status, or if
+/// the shard lacks one of its scripts. In the last case, `number` is negated.
+///
+/// Redis returns the cost of its work in `number`, and an entry whose revision is a result code:
+///
+/// ```text
+/// 0  the value is a list of RESP replies.
+/// 1  the same, but a watched key has changed.
+/// 2  rolled back. The value is the reason.
+/// ```
+/// If it lacks keys or pages of another shard, it must be retried, and the value reports them (store/txn/discovery.rs).
+// struct CommandResult, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct CommandResult(pub [u8; 24]);
+impl Default for CommandResult { 
+  fn default() -> Self { 
+    Self([0; 24])
+  }
+}
+impl ::core::fmt::Debug for CommandResult {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("CommandResult")
+      .field("status", &self.status())
+      .field("flags", &self.flags())
+      .field("count", &self.count())
+      .field("value_length", &self.value_length())
+      .field("revision", &self.revision())
+      .field("number", &self.number())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for CommandResult {}
+impl<'a> ::flatbuffers::Follow<'a> for CommandResult {
+  type Inner = &'a CommandResult;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a CommandResult>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a CommandResult {
+  type Inner = &'a CommandResult;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<CommandResult>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for CommandResult {
+    type Output = CommandResult;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const CommandResult as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for CommandResult {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> CommandResult {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    status: u8,
+    flags: u8,
+    count: u16,
+    value_length: u32,
+    revision: u64,
+    number: i64,
+  ) -> Self {
+    let mut s = Self([0; 24]);
+    s.set_status(status);
+    s.set_flags(flags);
+    s.set_count(count);
+    s.set_value_length(value_length);
+    s.set_revision(revision);
+    s.set_number(number);
+    s
+  }
+
+  pub fn status(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_status(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn flags(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[1..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_flags(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[1..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn count(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[2..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_count(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[2..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn value_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[4..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_value_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[4..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn revision(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_revision(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn number(&self) -> i64 {
+    let mut mem = ::core::mem::MaybeUninit::<<i64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[16..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_number(&mut self, x: i64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[16..].as_mut_ptr(),
+        ::core::mem::size_of::<<i64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
+/// One entry of a ReadResult or ScanPage, in 16 bytes.
+///
+/// ```text
+/// key_length_and_flags: bits 0 to 25: the key length in scans, and 0 in point reads.
+///                       bits 26 to 28: the type: 0 string, 1 hash, 2 list, 3 set, 4 sorted set, 5 stream. Only a
+///                                      string has a value.
+///                       bit 29: the remaining TTL in ms follows the value, as a u64. Never set with bit 30.
+///                       bit 30: the value is omitted because the reply would be too large (point reads only).
+///                               `value_length` is still its length.
+///                       bit 31: the entry is present.
+/// ```
+// struct EntryHeader, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct EntryHeader(pub [u8; 16]);
+impl Default for EntryHeader { 
+  fn default() -> Self { 
+    Self([0; 16])
+  }
+}
+impl ::core::fmt::Debug for EntryHeader {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("EntryHeader")
+      .field("value_length", &self.value_length())
+      .field("key_length_and_flags", &self.key_length_and_flags())
+      .field("revision", &self.revision())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for EntryHeader {}
+impl<'a> ::flatbuffers::Follow<'a> for EntryHeader {
+  type Inner = &'a EntryHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a EntryHeader>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a EntryHeader {
+  type Inner = &'a EntryHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<EntryHeader>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for EntryHeader {
+    type Output = EntryHeader;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const EntryHeader as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for EntryHeader {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> EntryHeader {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    value_length: u32,
+    key_length_and_flags: u32,
+    revision: u64,
+  ) -> Self {
+    let mut s = Self([0; 16]);
+    s.set_value_length(value_length);
+    s.set_key_length_and_flags(key_length_and_flags);
+    s.set_revision(revision);
+    s
+  }
+
+  pub fn value_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_value_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn key_length_and_flags(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[4..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_key_length_and_flags(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[4..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn revision(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_revision(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
+/// One change, in 24 bytes. Its key and value follow without padding.
+///
+/// ```text
+/// kind: 1 put, 2 delete, 4 touch (no value).
+///       3 split: the keys from `key` upwards continue at position 0 of the group whose id is in `revision`.
+///       5 lock available: the lock request that `key` identifies is now first in the queue.
+///       6 pub/sub message: `key` is the key of the command, and the value is | length u32 | channel | message |.
+///       Bit 7 is a flag of a put: the remaining TTL in ms follows the value, as a u64.
+/// cause: 0 a write, 1 expiry. Other values identify Redis commands.
+/// position: the change's position in the change log, or 0 for a current value from the initial scan.
+/// ```
+// struct ChangeHeader, aligned to 8
+#[repr(transparent)]
+#[derive(Clone, Copy, PartialEq)]
+pub struct ChangeHeader(pub [u8; 24]);
+impl Default for ChangeHeader { 
+  fn default() -> Self { 
+    Self([0; 24])
+  }
+}
+impl ::core::fmt::Debug for ChangeHeader {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter) -> ::core::fmt::Result {
+    f.debug_struct("ChangeHeader")
+      .field("kind", &self.kind())
+      .field("cause", &self.cause())
+      .field("key_length", &self.key_length())
+      .field("value_length", &self.value_length())
+      .field("revision", &self.revision())
+      .field("position", &self.position())
+      .finish()
+  }
+}
+
+impl ::flatbuffers::SimpleToVerifyInSlice for ChangeHeader {}
+impl<'a> ::flatbuffers::Follow<'a> for ChangeHeader {
+  type Inner = &'a ChangeHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { <&'a ChangeHeader>::follow(buf, loc) }
+  }
+}
+impl<'a> ::flatbuffers::Follow<'a> for &'a ChangeHeader {
+  type Inner = &'a ChangeHeader;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    unsafe { ::flatbuffers::follow_cast_ref::<ChangeHeader>(buf, loc) }
+  }
+}
+impl<'b> ::flatbuffers::Push for ChangeHeader {
+    type Output = ChangeHeader;
+    #[inline]
+    unsafe fn push(&self, dst: &mut [u8], _written_len: usize) {
+        let src = unsafe { ::core::slice::from_raw_parts(self as *const ChangeHeader as *const u8, <Self as ::flatbuffers::Push>::size()) };
+        dst.copy_from_slice(src);
+    }
+    #[inline]
+    fn alignment() -> ::flatbuffers::PushAlignment {
+        ::flatbuffers::PushAlignment::new(8)
+    }
+}
+
+impl<'a> ::flatbuffers::Verifiable for ChangeHeader {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.in_buffer::<Self>(pos)
+  }
+}
+
+impl<'a> ChangeHeader {
+  #[allow(clippy::too_many_arguments)]
+  pub fn new(
+    kind: u8,
+    cause: u8,
+    key_length: u16,
+    value_length: u32,
+    revision: u64,
+    position: u64,
+  ) -> Self {
+    let mut s = Self([0; 24]);
+    s.set_kind(kind);
+    s.set_cause(cause);
+    s.set_key_length(key_length);
+    s.set_value_length(value_length);
+    s.set_revision(revision);
+    s.set_position(position);
+    s
+  }
+
+  pub fn kind(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[0..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_kind(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[0..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn cause(&self) -> u8 {
+    let mut mem = ::core::mem::MaybeUninit::<<u8 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[1..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_cause(&mut self, x: u8) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[1..].as_mut_ptr(),
+        ::core::mem::size_of::<<u8 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn key_length(&self) -> u16 {
+    let mut mem = ::core::mem::MaybeUninit::<<u16 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[2..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_key_length(&mut self, x: u16) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[2..].as_mut_ptr(),
+        ::core::mem::size_of::<<u16 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn value_length(&self) -> u32 {
+    let mut mem = ::core::mem::MaybeUninit::<<u32 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[4..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_value_length(&mut self, x: u32) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[4..].as_mut_ptr(),
+        ::core::mem::size_of::<<u32 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn revision(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[8..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_revision(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[8..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+  pub fn position(&self) -> u64 {
+    let mut mem = ::core::mem::MaybeUninit::<<u64 as ::flatbuffers::EndianScalar>::Scalar>::uninit();
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    ::flatbuffers::EndianScalar::from_little_endian(unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        self.0[16..].as_ptr(),
+        mem.as_mut_ptr() as *mut u8,
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+      mem.assume_init()
+    })
+  }
+
+  pub fn set_position(&mut self, x: u64) {
+    let x_le = ::flatbuffers::EndianScalar::to_little_endian(x);
+    // Safety:
+    // Created from a valid Table for this object
+    // Which contains a valid value in this slot
+    unsafe {
+      ::core::ptr::copy_nonoverlapping(
+        &x_le as *const _ as *const u8,
+        self.0[16..].as_mut_ptr(),
+        ::core::mem::size_of::<<u64 as ::flatbuffers::EndianScalar>::Scalar>(),
+      );
+    }
+  }
+
+}
+
+pub enum CommandBatchOffset {}
+#[derive(Copy, Clone, PartialEq)]
+
+/// The commands that one client sent in one turn. A batch is the unit of replication, deduplication and replies. It has
+/// at least one command, no unknown fields, and at most 128 bytes in addition to its headers and data.
+///
+/// session: 0 disables deduplication, and then sequence and acknowledged are 0 too. A session is created by a batch
+/// that has session 0 and a single register command. That command's revision is the session id.
+///
+/// sequence: the batch is applied only if this is the session's last sequence plus one. A duplicate receives its saved
+/// results.
+///
+/// acknowledged: the results up to and including this sequence may be discarded. It must hold that acknowledged <
+/// sequence <= acknowledged + LIMITS.sessionWindow. All three numbers are below 2^53.
+///
+/// secret: a random value that the client chooses at registration and repeats in every batch, so that other clients
+/// cannot use the session. It is nonzero exactly if the batch has a session or a register command.
+///
+/// system: the commands address system keys instead of client keys.
+pub struct CommandBatch<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
+
+impl<'a> ::flatbuffers::Follow<'a> for CommandBatch<'a> {
+  type Inner = CommandBatch<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
+
+impl<'a> CommandBatch<'a> {
+  pub const VT_SESSION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_SEQUENCE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_ACKNOWLEDGED: ::flatbuffers::VOffsetT = 8;
+  pub const VT_SECRET: ::flatbuffers::VOffsetT = 10;
+  pub const VT_COMMANDS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 16;
+
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    CommandBatch { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args CommandBatchArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<CommandBatch<'bldr>> {
+    let mut builder = CommandBatchBuilder::new(_fbb);
+    builder.add_secret(args.secret);
+    builder.add_acknowledged(args.acknowledged);
+    builder.add_sequence(args.sequence);
+    builder.add_session(args.session);
+    if let Some(x) = args.data { builder.add_data(x); }
+    if let Some(x) = args.commands { builder.add_commands(x); }
+    builder.add_system(args.system);
+    builder.finish()
+  }
+
+
+  #[inline]
+  pub fn session(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(CommandBatch::VT_SESSION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn sequence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(CommandBatch::VT_SEQUENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn acknowledged(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(CommandBatch::VT_ACKNOWLEDGED, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn secret(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(CommandBatch::VT_SECRET, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn commands(&self) -> Option<::flatbuffers::Vector<'a, CommandHeader>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, CommandHeader>>>(CommandBatch::VT_COMMANDS, None)}
+  }
+  #[inline]
+  pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(CommandBatch::VT_DATA, None)}
+  }
+  #[inline]
+  pub fn system(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(CommandBatch::VT_SYSTEM, Some(false)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for CommandBatch<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
      .visit_field::<u64>("session", Self::VT_SESSION, false)?
      .visit_field::<u64>("sequence", Self::VT_SEQUENCE, false)?
      .visit_field::<u64>("acknowledged", Self::VT_ACKNOWLEDGED, false)?
@@ -1313,262 +1212,207 @@ pub mod eraft {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
      .finish();
-                Ok(())
-            }
-        }
-        pub struct CommandBatchArgs<'a> {
-            pub session: u64,
-            pub sequence: u64,
-            pub acknowledged: u64,
-            pub secret: u64,
-            pub commands:
-                Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, CommandHeader>>>,
-            pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub system: bool,
-        }
-        impl<'a> Default for CommandBatchArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                CommandBatchArgs {
-                    session: 0,
-                    sequence: 0,
-                    acknowledged: 0,
-                    secret: 0,
-                    commands: None,
-                    data: None,
-                    system: false,
-                }
-            }
-        }
+    Ok(())
+  }
+}
+pub struct CommandBatchArgs<'a> {
+    pub session: u64,
+    pub sequence: u64,
+    pub acknowledged: u64,
+    pub secret: u64,
+    pub commands: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, CommandHeader>>>,
+    pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub system: bool,
+}
+impl<'a> Default for CommandBatchArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    CommandBatchArgs {
+      session: 0,
+      sequence: 0,
+      acknowledged: 0,
+      secret: 0,
+      commands: None,
+      data: None,
+      system: false,
+    }
+  }
+}
 
-        pub struct CommandBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CommandBatchBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_session(&mut self, session: u64) {
-                self.fbb_
-                    .push_slot::<u64>(CommandBatch::VT_SESSION, session, 0);
-            }
-            #[inline]
-            pub fn add_sequence(&mut self, sequence: u64) {
-                self.fbb_
-                    .push_slot::<u64>(CommandBatch::VT_SEQUENCE, sequence, 0);
-            }
-            #[inline]
-            pub fn add_acknowledged(&mut self, acknowledged: u64) {
-                self.fbb_
-                    .push_slot::<u64>(CommandBatch::VT_ACKNOWLEDGED, acknowledged, 0);
-            }
-            #[inline]
-            pub fn add_secret(&mut self, secret: u64) {
-                self.fbb_
-                    .push_slot::<u64>(CommandBatch::VT_SECRET, secret, 0);
-            }
-            #[inline]
-            pub fn add_commands(
-                &mut self,
-                commands: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, CommandHeader>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    CommandBatch::VT_COMMANDS,
-                    commands,
-                );
-            }
-            #[inline]
-            pub fn add_data(
-                &mut self,
-                data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(CommandBatch::VT_DATA, data);
-            }
-            #[inline]
-            pub fn add_system(&mut self, system: bool) {
-                self.fbb_
-                    .push_slot::<bool>(CommandBatch::VT_SYSTEM, system, false);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> CommandBatchBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                CommandBatchBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<CommandBatch<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+pub struct CommandBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> CommandBatchBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_session(&mut self, session: u64) {
+    self.fbb_.push_slot::<u64>(CommandBatch::VT_SESSION, session, 0);
+  }
+  #[inline]
+  pub fn add_sequence(&mut self, sequence: u64) {
+    self.fbb_.push_slot::<u64>(CommandBatch::VT_SEQUENCE, sequence, 0);
+  }
+  #[inline]
+  pub fn add_acknowledged(&mut self, acknowledged: u64) {
+    self.fbb_.push_slot::<u64>(CommandBatch::VT_ACKNOWLEDGED, acknowledged, 0);
+  }
+  #[inline]
+  pub fn add_secret(&mut self, secret: u64) {
+    self.fbb_.push_slot::<u64>(CommandBatch::VT_SECRET, secret, 0);
+  }
+  #[inline]
+  pub fn add_commands(&mut self, commands: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , CommandHeader>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(CommandBatch::VT_COMMANDS, commands);
+  }
+  #[inline]
+  pub fn add_data(&mut self, data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(CommandBatch::VT_DATA, data);
+  }
+  #[inline]
+  pub fn add_system(&mut self, system: bool) {
+    self.fbb_.push_slot::<bool>(CommandBatch::VT_SYSTEM, system, false);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> CommandBatchBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    CommandBatchBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<CommandBatch<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl ::core::fmt::Debug for CommandBatch<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("CommandBatch");
-                ds.field("session", &self.session());
-                ds.field("sequence", &self.sequence());
-                ds.field("acknowledged", &self.acknowledged());
-                ds.field("secret", &self.secret());
-                ds.field("commands", &self.commands());
-                ds.field("data", &self.data());
-                ds.field("system", &self.system());
-                ds.finish()
-            }
-        }
-        pub enum ResultBatchOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+impl ::core::fmt::Debug for CommandBatch<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("CommandBatch");
+      ds.field("session", &self.session());
+      ds.field("sequence", &self.sequence());
+      ds.field("acknowledged", &self.acknowledged());
+      ds.field("secret", &self.secret());
+      ds.field("commands", &self.commands());
+      ds.field("data", &self.data());
+      ds.field("system", &self.system());
+      ds.finish()
+  }
+}
+pub enum ResultBatchOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        /// The response to one CommandBatch.
-        ///
-        /// ```text
-        /// status: 0 applied, now or by an earlier copy of the batch.
-        ///         1 the session is unknown or has expired.
-        ///         2 sequence gap. Nothing was applied; send the missing batches first.
-        ///         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
-        ///           LIMITS.sessionResultBytesMax.
-        ///         4 the secret does not match the session. Nothing was applied.
-        ///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
-        ///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
-        ///           The blocked commands have command status 4.
-        ///         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
-        /// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 8, and for
-        ///                 acknowledged duplicates.
-        /// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
-        ///                1 and 4.
-        /// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without flag bits 0
-        ///          and 6.
-        /// ```
-        pub struct ResultBatch<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+/// The response to one CommandBatch.
+///
+/// ```text
+/// status: 0 applied, now or by an earlier copy of the batch.
+///         1 the session is unknown or has expired.
+///         2 sequence gap. Nothing was applied; send the missing batches first.
+///         3 a duplicate whose results were discarded, because they were acknowledged or exceeded
+///           LIMITS.sessionResultBytesMax.
+///         4 the secret does not match the session. Nothing was applied.
+///         5 wrong shard: some keys are in another shard. Nothing was applied, and the sequence was not consumed.
+///         6 blocked: a cross-shard transaction has locked some keys. As for 5, nothing was applied; resend the batch.
+///           The blocked commands have command status 4.
+///         7 the idempotency key belongs to another request. 8 the idempotency table is full. Nothing was applied.
+/// first_revision: command i has revision first_revision + i. It is 0 for batch status 1, 2 and 4 to 8, and for
+///                 acknowledged duplicates.
+/// last_sequence: the session's last applied sequence after this batch. It is 0 without a session, and for batch status
+///                1 and 4.
+/// results: empty for batch status 1 to 5, and if every command is a register, or a put or delete without flag bits 0
+///          and 6.
+/// ```
+pub struct ResultBatch<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for ResultBatch<'a> {
-            type Inner = ResultBatch<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+impl<'a> ::flatbuffers::Follow<'a> for ResultBatch<'a> {
+  type Inner = ResultBatch<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-        impl<'a> ResultBatch<'a> {
-            pub const VT_STATUS: ::flatbuffers::VOffsetT = 4;
-            pub const VT_FIRST_REVISION: ::flatbuffers::VOffsetT = 6;
-            pub const VT_COUNT: ::flatbuffers::VOffsetT = 8;
-            pub const VT_LAST_SEQUENCE: ::flatbuffers::VOffsetT = 10;
-            pub const VT_RESULTS: ::flatbuffers::VOffsetT = 12;
-            pub const VT_DATA: ::flatbuffers::VOffsetT = 14;
+impl<'a> ResultBatch<'a> {
+  pub const VT_STATUS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_FIRST_REVISION: ::flatbuffers::VOffsetT = 6;
+  pub const VT_COUNT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_LAST_SEQUENCE: ::flatbuffers::VOffsetT = 10;
+  pub const VT_RESULTS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 14;
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ResultBatch { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ResultBatchArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ResultBatch<'bldr>> {
-                let mut builder = ResultBatchBuilder::new(_fbb);
-                builder.add_last_sequence(args.last_sequence);
-                builder.add_first_revision(args.first_revision);
-                if let Some(x) = args.data {
-                    builder.add_data(x);
-                }
-                if let Some(x) = args.results {
-                    builder.add_results(x);
-                }
-                builder.add_count(args.count);
-                builder.add_status(args.status);
-                builder.finish()
-            }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ResultBatch { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ResultBatchArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ResultBatch<'bldr>> {
+    let mut builder = ResultBatchBuilder::new(_fbb);
+    builder.add_last_sequence(args.last_sequence);
+    builder.add_first_revision(args.first_revision);
+    if let Some(x) = args.data { builder.add_data(x); }
+    if let Some(x) = args.results { builder.add_results(x); }
+    builder.add_count(args.count);
+    builder.add_status(args.status);
+    builder.finish()
+  }
 
-            #[inline]
-            pub fn status(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u8>(ResultBatch::VT_STATUS, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn first_revision(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ResultBatch::VT_FIRST_REVISION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn count(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ResultBatch::VT_COUNT, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn last_sequence(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ResultBatch::VT_LAST_SEQUENCE, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn results(&self) -> Option<::flatbuffers::Vector<'a, CommandResult>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<
-                        ::flatbuffers::Vector<'a, CommandResult>,
-                    >>(ResultBatch::VT_RESULTS, None)
-                }
-            }
-            #[inline]
-            pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ResultBatch::VT_DATA,
-                            None,
-                        )
-                }
-            }
-        }
 
-        impl ::flatbuffers::Verifiable for ResultBatch<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
+  #[inline]
+  pub fn status(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ResultBatch::VT_STATUS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn first_revision(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ResultBatch::VT_FIRST_REVISION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn count(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ResultBatch::VT_COUNT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn last_sequence(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ResultBatch::VT_LAST_SEQUENCE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn results(&self) -> Option<::flatbuffers::Vector<'a, CommandResult>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, CommandResult>>>(ResultBatch::VT_RESULTS, None)}
+  }
+  #[inline]
+  pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ResultBatch::VT_DATA, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ResultBatch<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
      .visit_field::<u8>("status", Self::VT_STATUS, false)?
      .visit_field::<u64>("first_revision", Self::VT_FIRST_REVISION, false)?
      .visit_field::<u32>("count", Self::VT_COUNT, false)?
@@ -1576,2401 +1420,1826 @@ pub mod eraft {
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, CommandResult>>>("results", Self::VT_RESULTS, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .finish();
-                Ok(())
-            }
-        }
-        pub struct ResultBatchArgs<'a> {
-            pub status: u8,
-            pub first_revision: u64,
-            pub count: u32,
-            pub last_sequence: u64,
-            pub results: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, CommandResult>>>,
-            pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-        }
-        impl<'a> Default for ResultBatchArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ResultBatchArgs {
-                    status: 0,
-                    first_revision: 0,
-                    count: 0,
-                    last_sequence: 0,
-                    results: None,
-                    data: None,
-                }
-            }
-        }
+    Ok(())
+  }
+}
+pub struct ResultBatchArgs<'a> {
+    pub status: u8,
+    pub first_revision: u64,
+    pub count: u32,
+    pub last_sequence: u64,
+    pub results: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, CommandResult>>>,
+    pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ResultBatchArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ResultBatchArgs {
+      status: 0,
+      first_revision: 0,
+      count: 0,
+      last_sequence: 0,
+      results: None,
+      data: None,
+    }
+  }
+}
 
-        pub struct ResultBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ResultBatchBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_status(&mut self, status: u8) {
-                self.fbb_.push_slot::<u8>(ResultBatch::VT_STATUS, status, 0);
-            }
-            #[inline]
-            pub fn add_first_revision(&mut self, first_revision: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ResultBatch::VT_FIRST_REVISION, first_revision, 0);
-            }
-            #[inline]
-            pub fn add_count(&mut self, count: u32) {
-                self.fbb_.push_slot::<u32>(ResultBatch::VT_COUNT, count, 0);
-            }
-            #[inline]
-            pub fn add_last_sequence(&mut self, last_sequence: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ResultBatch::VT_LAST_SEQUENCE, last_sequence, 0);
-            }
-            #[inline]
-            pub fn add_results(
-                &mut self,
-                results: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, CommandResult>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ResultBatch::VT_RESULTS,
-                    results,
-                );
-            }
-            #[inline]
-            pub fn add_data(
-                &mut self,
-                data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ResultBatch::VT_DATA, data);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ResultBatchBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ResultBatchBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ResultBatch<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+pub struct ResultBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ResultBatchBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_status(&mut self, status: u8) {
+    self.fbb_.push_slot::<u8>(ResultBatch::VT_STATUS, status, 0);
+  }
+  #[inline]
+  pub fn add_first_revision(&mut self, first_revision: u64) {
+    self.fbb_.push_slot::<u64>(ResultBatch::VT_FIRST_REVISION, first_revision, 0);
+  }
+  #[inline]
+  pub fn add_count(&mut self, count: u32) {
+    self.fbb_.push_slot::<u32>(ResultBatch::VT_COUNT, count, 0);
+  }
+  #[inline]
+  pub fn add_last_sequence(&mut self, last_sequence: u64) {
+    self.fbb_.push_slot::<u64>(ResultBatch::VT_LAST_SEQUENCE, last_sequence, 0);
+  }
+  #[inline]
+  pub fn add_results(&mut self, results: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , CommandResult>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ResultBatch::VT_RESULTS, results);
+  }
+  #[inline]
+  pub fn add_data(&mut self, data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ResultBatch::VT_DATA, data);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ResultBatchBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ResultBatchBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ResultBatch<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl ::core::fmt::Debug for ResultBatch<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ResultBatch");
-                ds.field("status", &self.status());
-                ds.field("first_revision", &self.first_revision());
-                ds.field("count", &self.count());
-                ds.field("last_sequence", &self.last_sequence());
-                ds.field("results", &self.results());
-                ds.field("data", &self.data());
-                ds.finish()
-            }
-        }
-        pub enum ReadBatchOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+impl ::core::fmt::Debug for ResultBatch<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ResultBatch");
+      ds.field("status", &self.status());
+      ds.field("first_revision", &self.first_revision());
+      ds.field("count", &self.count());
+      ds.field("last_sequence", &self.last_sequence());
+      ds.field("results", &self.results());
+      ds.field("data", &self.data());
+      ds.finish()
+  }
+}
+pub enum ReadBatchOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        /// The point reads that one client made in one turn. They are served from one consistent state.
-        ///
-        /// consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
-        /// flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
-        /// stale read while a cross-shard transaction has locked one of its keys.
-        /// data: the keys, concatenated.
-        /// system: as in CommandBatch.
-        pub struct ReadBatch<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+/// The point reads that one client made in one turn. They are served from one consistent state.
+///
+/// consistency: 0 = linearizable, 1 = stale, 2 = from the cross-shard snapshot whose id is in min_revision.
+/// flags: bit 0 = omit values. Bit 1 = return an absence token as the revision of an absent key. Bit 2 = reject even a
+/// stale read while a cross-shard transaction has locked one of its keys.
+/// data: the keys, concatenated.
+/// system: as in CommandBatch.
+pub struct ReadBatch<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for ReadBatch<'a> {
-            type Inner = ReadBatch<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+impl<'a> ::flatbuffers::Follow<'a> for ReadBatch<'a> {
+  type Inner = ReadBatch<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-        impl<'a> ReadBatch<'a> {
-            pub const VT_CONSISTENCY: ::flatbuffers::VOffsetT = 4;
-            pub const VT_FLAGS: ::flatbuffers::VOffsetT = 6;
-            pub const VT_MIN_REVISION: ::flatbuffers::VOffsetT = 8;
-            pub const VT_KEY_LENGTHS: ::flatbuffers::VOffsetT = 10;
-            pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
-            pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 14;
+impl<'a> ReadBatch<'a> {
+  pub const VT_CONSISTENCY: ::flatbuffers::VOffsetT = 4;
+  pub const VT_FLAGS: ::flatbuffers::VOffsetT = 6;
+  pub const VT_MIN_REVISION: ::flatbuffers::VOffsetT = 8;
+  pub const VT_KEY_LENGTHS: ::flatbuffers::VOffsetT = 10;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
+  pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 14;
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ReadBatch { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ReadBatchArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ReadBatch<'bldr>> {
-                let mut builder = ReadBatchBuilder::new(_fbb);
-                builder.add_min_revision(args.min_revision);
-                if let Some(x) = args.data {
-                    builder.add_data(x);
-                }
-                if let Some(x) = args.key_lengths {
-                    builder.add_key_lengths(x);
-                }
-                builder.add_system(args.system);
-                builder.add_flags(args.flags);
-                builder.add_consistency(args.consistency);
-                builder.finish()
-            }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ReadBatch { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ReadBatchArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ReadBatch<'bldr>> {
+    let mut builder = ReadBatchBuilder::new(_fbb);
+    builder.add_min_revision(args.min_revision);
+    if let Some(x) = args.data { builder.add_data(x); }
+    if let Some(x) = args.key_lengths { builder.add_key_lengths(x); }
+    builder.add_system(args.system);
+    builder.add_flags(args.flags);
+    builder.add_consistency(args.consistency);
+    builder.finish()
+  }
 
-            #[inline]
-            pub fn consistency(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u8>(ReadBatch::VT_CONSISTENCY, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn flags(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u8>(ReadBatch::VT_FLAGS, Some(0)).unwrap() }
-            }
-            #[inline]
-            pub fn min_revision(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ReadBatch::VT_MIN_REVISION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn key_lengths(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(
-                            ReadBatch::VT_KEY_LENGTHS,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ReadBatch::VT_DATA,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn system(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ReadBatch::VT_SYSTEM, Some(false))
-                        .unwrap()
-                }
-            }
-        }
 
-        impl ::flatbuffers::Verifiable for ReadBatch<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<u8>("consistency", Self::VT_CONSISTENCY, false)?
-                    .visit_field::<u8>("flags", Self::VT_FLAGS, false)?
-                    .visit_field::<u64>("min_revision", Self::VT_MIN_REVISION, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>(
-                        "key_lengths",
-                        Self::VT_KEY_LENGTHS,
-                        false,
-                    )?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "data",
-                        Self::VT_DATA,
-                        false,
-                    )?
-                    .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct ReadBatchArgs<'a> {
-            pub consistency: u8,
-            pub flags: u8,
-            pub min_revision: u64,
-            pub key_lengths: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
-            pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub system: bool,
-        }
-        impl<'a> Default for ReadBatchArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ReadBatchArgs {
-                    consistency: 0,
-                    flags: 0,
-                    min_revision: 0,
-                    key_lengths: None,
-                    data: None,
-                    system: false,
-                }
-            }
-        }
+  #[inline]
+  pub fn consistency(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ReadBatch::VT_CONSISTENCY, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn flags(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ReadBatch::VT_FLAGS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn min_revision(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ReadBatch::VT_MIN_REVISION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn key_lengths(&self) -> Option<::flatbuffers::Vector<'a, u32>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u32>>>(ReadBatch::VT_KEY_LENGTHS, None)}
+  }
+  #[inline]
+  pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadBatch::VT_DATA, None)}
+  }
+  #[inline]
+  pub fn system(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ReadBatch::VT_SYSTEM, Some(false)).unwrap()}
+  }
+}
 
-        pub struct ReadBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadBatchBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_consistency(&mut self, consistency: u8) {
-                self.fbb_
-                    .push_slot::<u8>(ReadBatch::VT_CONSISTENCY, consistency, 0);
-            }
-            #[inline]
-            pub fn add_flags(&mut self, flags: u8) {
-                self.fbb_.push_slot::<u8>(ReadBatch::VT_FLAGS, flags, 0);
-            }
-            #[inline]
-            pub fn add_min_revision(&mut self, min_revision: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ReadBatch::VT_MIN_REVISION, min_revision, 0);
-            }
-            #[inline]
-            pub fn add_key_lengths(
-                &mut self,
-                key_lengths: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u32>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ReadBatch::VT_KEY_LENGTHS,
-                    key_lengths,
-                );
-            }
-            #[inline]
-            pub fn add_data(
-                &mut self,
-                data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadBatch::VT_DATA, data);
-            }
-            #[inline]
-            pub fn add_system(&mut self, system: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ReadBatch::VT_SYSTEM, system, false);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ReadBatchBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ReadBatchBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ReadBatch<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+impl ::flatbuffers::Verifiable for ReadBatch<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u8>("consistency", Self::VT_CONSISTENCY, false)?
+     .visit_field::<u8>("flags", Self::VT_FLAGS, false)?
+     .visit_field::<u64>("min_revision", Self::VT_MIN_REVISION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u32>>>("key_lengths", Self::VT_KEY_LENGTHS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
+     .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ReadBatchArgs<'a> {
+    pub consistency: u8,
+    pub flags: u8,
+    pub min_revision: u64,
+    pub key_lengths: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u32>>>,
+    pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub system: bool,
+}
+impl<'a> Default for ReadBatchArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ReadBatchArgs {
+      consistency: 0,
+      flags: 0,
+      min_revision: 0,
+      key_lengths: None,
+      data: None,
+      system: false,
+    }
+  }
+}
 
-        impl ::core::fmt::Debug for ReadBatch<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ReadBatch");
-                ds.field("consistency", &self.consistency());
-                ds.field("flags", &self.flags());
-                ds.field("min_revision", &self.min_revision());
-                ds.field("key_lengths", &self.key_lengths());
-                ds.field("data", &self.data());
-                ds.field("system", &self.system());
-                ds.finish()
-            }
-        }
-        pub enum ReadResultOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+pub struct ReadBatchBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadBatchBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_consistency(&mut self, consistency: u8) {
+    self.fbb_.push_slot::<u8>(ReadBatch::VT_CONSISTENCY, consistency, 0);
+  }
+  #[inline]
+  pub fn add_flags(&mut self, flags: u8) {
+    self.fbb_.push_slot::<u8>(ReadBatch::VT_FLAGS, flags, 0);
+  }
+  #[inline]
+  pub fn add_min_revision(&mut self, min_revision: u64) {
+    self.fbb_.push_slot::<u64>(ReadBatch::VT_MIN_REVISION, min_revision, 0);
+  }
+  #[inline]
+  pub fn add_key_lengths(&mut self, key_lengths: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u32>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadBatch::VT_KEY_LENGTHS, key_lengths);
+  }
+  #[inline]
+  pub fn add_data(&mut self, data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadBatch::VT_DATA, data);
+  }
+  #[inline]
+  pub fn add_system(&mut self, system: bool) {
+    self.fbb_.push_slot::<bool>(ReadBatch::VT_SYSTEM, system, false);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadBatchBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ReadBatchBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ReadBatch<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        /// The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
-        /// then its value.
-        pub struct ReadResult<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+impl ::core::fmt::Debug for ReadBatch<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ReadBatch");
+      ds.field("consistency", &self.consistency());
+      ds.field("flags", &self.flags());
+      ds.field("min_revision", &self.min_revision());
+      ds.field("key_lengths", &self.key_lengths());
+      ds.field("data", &self.data());
+      ds.field("system", &self.system());
+      ds.finish()
+  }
+}
+pub enum ReadResultOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        impl<'a> ::flatbuffers::Follow<'a> for ReadResult<'a> {
-            type Inner = ReadResult<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+/// The result reflects every command up to `revision`. For each present entry, `data` holds its key (scans only) and
+/// then its value.
+pub struct ReadResult<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ReadResult<'a> {
-            pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
-            pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 6;
-            pub const VT_DATA: ::flatbuffers::VOffsetT = 8;
+impl<'a> ::flatbuffers::Follow<'a> for ReadResult<'a> {
+  type Inner = ReadResult<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ReadResult { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ReadResultArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ReadResult<'bldr>> {
-                let mut builder = ReadResultBuilder::new(_fbb);
-                builder.add_revision(args.revision);
-                if let Some(x) = args.data {
-                    builder.add_data(x);
-                }
-                if let Some(x) = args.entries {
-                    builder.add_entries(x);
-                }
-                builder.finish()
-            }
+impl<'a> ReadResult<'a> {
+  pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 6;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 8;
 
-            #[inline]
-            pub fn revision(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ReadResult::VT_REVISION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn entries(&self) -> Option<::flatbuffers::Vector<'a, EntryHeader>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, EntryHeader>>>(ReadResult::VT_ENTRIES, None)
-                }
-            }
-            #[inline]
-            pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ReadResult::VT_DATA,
-                            None,
-                        )
-                }
-            }
-        }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ReadResult { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ReadResultArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ReadResult<'bldr>> {
+    let mut builder = ReadResultBuilder::new(_fbb);
+    builder.add_revision(args.revision);
+    if let Some(x) = args.data { builder.add_data(x); }
+    if let Some(x) = args.entries { builder.add_entries(x); }
+    builder.finish()
+  }
 
-        impl ::flatbuffers::Verifiable for ReadResult<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
+
+  #[inline]
+  pub fn revision(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ReadResult::VT_REVISION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn entries(&self) -> Option<::flatbuffers::Vector<'a, EntryHeader>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, EntryHeader>>>(ReadResult::VT_ENTRIES, None)}
+  }
+  #[inline]
+  pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ReadResult::VT_DATA, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ReadResult<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
      .visit_field::<u64>("revision", Self::VT_REVISION, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .finish();
-                Ok(())
-            }
-        }
-        pub struct ReadResultArgs<'a> {
-            pub revision: u64,
-            pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
-            pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-        }
-        impl<'a> Default for ReadResultArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ReadResultArgs {
-                    revision: 0,
-                    entries: None,
-                    data: None,
-                }
-            }
-        }
+    Ok(())
+  }
+}
+pub struct ReadResultArgs<'a> {
+    pub revision: u64,
+    pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
+    pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ReadResultArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ReadResultArgs {
+      revision: 0,
+      entries: None,
+      data: None,
+    }
+  }
+}
 
-        pub struct ReadResultBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadResultBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_revision(&mut self, revision: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ReadResult::VT_REVISION, revision, 0);
-            }
-            #[inline]
-            pub fn add_entries(
-                &mut self,
-                entries: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, EntryHeader>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ReadResult::VT_ENTRIES,
-                    entries,
-                );
-            }
-            #[inline]
-            pub fn add_data(
-                &mut self,
-                data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadResult::VT_DATA, data);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ReadResultBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ReadResultBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ReadResult<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+pub struct ReadResultBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ReadResultBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_revision(&mut self, revision: u64) {
+    self.fbb_.push_slot::<u64>(ReadResult::VT_REVISION, revision, 0);
+  }
+  #[inline]
+  pub fn add_entries(&mut self, entries: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , EntryHeader>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadResult::VT_ENTRIES, entries);
+  }
+  #[inline]
+  pub fn add_data(&mut self, data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ReadResult::VT_DATA, data);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ReadResultBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ReadResultBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ReadResult<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl ::core::fmt::Debug for ReadResult<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ReadResult");
-                ds.field("revision", &self.revision());
-                ds.field("entries", &self.entries());
-                ds.field("data", &self.data());
-                ds.finish()
-            }
-        }
-        pub enum ScanRequestOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+impl ::core::fmt::Debug for ReadResult<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ReadResult");
+      ds.field("revision", &self.revision());
+      ds.field("entries", &self.entries());
+      ds.field("data", &self.data());
+      ds.finish()
+  }
+}
+pub enum ScanRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        /// Requests one page of an ordered scan.
-        ///
-        /// first, end: the inclusive start and the exclusive end. Empty means unbounded. Each may be one byte longer than the
-        /// key limit, so that it can express the successor of the longest key.
-        ///
-        /// limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
-        /// first entry is always returned.
-        ///
-        /// snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
-        /// snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
-        /// long.
-        ///
-        /// system: as in CommandBatch.
-        ///
-        /// skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
-        ///
-        /// query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
-        /// collection, the command runs on it, whatever key it names, and the entry's value is | RESP2 reply | cost u32 |.
-        pub struct ScanRequest<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+/// Requests one page of an ordered scan.
+///
+/// first, end: the inclusive start and the exclusive end. Empty means unbounded. Each may be one byte longer than the
+/// key limit, so that it can express the successor of the longest key.
+///
+/// limit, page_bytes: the limits of this page. `limit` is at least 1. `page_bytes` counts the whole ScanPage, but the
+/// first entry is always returned.
+///
+/// snapshot: 0 reads the current state, 1 opens a read snapshot, and any other value is the id of an open read
+/// snapshot. A read snapshot is released after the last page, by CloseReadSnapshot, or when it has been idle for too
+/// long.
+///
+/// system: as in CommandBatch.
+///
+/// skip_locks, skip_collections: omit the keys of held locks, and the keys that hold collections.
+///
+/// query: a Redis command that reads elements, as a list of words with u32 lengths. If the page's first entry is a
+/// collection, the command runs on it, whatever key it names, and the entry's value is | RESP2 reply | cost u32 |.
+pub struct ScanRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for ScanRequest<'a> {
-            type Inner = ScanRequest<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+impl<'a> ::flatbuffers::Follow<'a> for ScanRequest<'a> {
+  type Inner = ScanRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-        impl<'a> ScanRequest<'a> {
-            pub const VT_CONSISTENCY: ::flatbuffers::VOffsetT = 4;
-            pub const VT_MIN_REVISION: ::flatbuffers::VOffsetT = 6;
-            pub const VT_FIRST: ::flatbuffers::VOffsetT = 8;
-            pub const VT_END: ::flatbuffers::VOffsetT = 10;
-            pub const VT_REVERSE: ::flatbuffers::VOffsetT = 12;
-            pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 14;
-            pub const VT_LIMIT: ::flatbuffers::VOffsetT = 16;
-            pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 18;
-            pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 20;
-            pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 22;
-            pub const VT_SKIP_LOCKS: ::flatbuffers::VOffsetT = 24;
-            pub const VT_SKIP_COLLECTIONS: ::flatbuffers::VOffsetT = 26;
-            pub const VT_QUERY: ::flatbuffers::VOffsetT = 28;
+impl<'a> ScanRequest<'a> {
+  pub const VT_CONSISTENCY: ::flatbuffers::VOffsetT = 4;
+  pub const VT_MIN_REVISION: ::flatbuffers::VOffsetT = 6;
+  pub const VT_FIRST: ::flatbuffers::VOffsetT = 8;
+  pub const VT_END: ::flatbuffers::VOffsetT = 10;
+  pub const VT_REVERSE: ::flatbuffers::VOffsetT = 12;
+  pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 14;
+  pub const VT_LIMIT: ::flatbuffers::VOffsetT = 16;
+  pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 18;
+  pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 20;
+  pub const VT_SYSTEM: ::flatbuffers::VOffsetT = 22;
+  pub const VT_SKIP_LOCKS: ::flatbuffers::VOffsetT = 24;
+  pub const VT_SKIP_COLLECTIONS: ::flatbuffers::VOffsetT = 26;
+  pub const VT_QUERY: ::flatbuffers::VOffsetT = 28;
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ScanRequest { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ScanRequestArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ScanRequest<'bldr>> {
-                let mut builder = ScanRequestBuilder::new(_fbb);
-                builder.add_snapshot(args.snapshot);
-                builder.add_min_revision(args.min_revision);
-                if let Some(x) = args.query {
-                    builder.add_query(x);
-                }
-                builder.add_page_bytes(args.page_bytes);
-                builder.add_limit(args.limit);
-                if let Some(x) = args.end {
-                    builder.add_end(x);
-                }
-                if let Some(x) = args.first {
-                    builder.add_first(x);
-                }
-                builder.add_skip_collections(args.skip_collections);
-                builder.add_skip_locks(args.skip_locks);
-                builder.add_system(args.system);
-                builder.add_keys_only(args.keys_only);
-                builder.add_reverse(args.reverse);
-                builder.add_consistency(args.consistency);
-                builder.finish()
-            }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ScanRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ScanRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ScanRequest<'bldr>> {
+    let mut builder = ScanRequestBuilder::new(_fbb);
+    builder.add_snapshot(args.snapshot);
+    builder.add_min_revision(args.min_revision);
+    if let Some(x) = args.query { builder.add_query(x); }
+    builder.add_page_bytes(args.page_bytes);
+    builder.add_limit(args.limit);
+    if let Some(x) = args.end { builder.add_end(x); }
+    if let Some(x) = args.first { builder.add_first(x); }
+    builder.add_skip_collections(args.skip_collections);
+    builder.add_skip_locks(args.skip_locks);
+    builder.add_system(args.system);
+    builder.add_keys_only(args.keys_only);
+    builder.add_reverse(args.reverse);
+    builder.add_consistency(args.consistency);
+    builder.finish()
+  }
 
-            #[inline]
-            pub fn consistency(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u8>(ScanRequest::VT_CONSISTENCY, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn min_revision(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ScanRequest::VT_MIN_REVISION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn first(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ScanRequest::VT_FIRST,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn end(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ScanRequest::VT_END,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn reverse(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanRequest::VT_REVERSE, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn keys_only(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanRequest::VT_KEYS_ONLY, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn limit(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ScanRequest::VT_LIMIT, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn page_bytes(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ScanRequest::VT_PAGE_BYTES, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn snapshot(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ScanRequest::VT_SNAPSHOT, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn system(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanRequest::VT_SYSTEM, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn skip_locks(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanRequest::VT_SKIP_LOCKS, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn skip_collections(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanRequest::VT_SKIP_COLLECTIONS, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn query(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ScanRequest::VT_QUERY,
-                            None,
-                        )
-                }
-            }
-        }
 
-        impl ::flatbuffers::Verifiable for ScanRequest<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<u8>("consistency", Self::VT_CONSISTENCY, false)?
-                    .visit_field::<u64>("min_revision", Self::VT_MIN_REVISION, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "first",
-                        Self::VT_FIRST,
-                        false,
-                    )?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "end",
-                        Self::VT_END,
-                        false,
-                    )?
-                    .visit_field::<bool>("reverse", Self::VT_REVERSE, false)?
-                    .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
-                    .visit_field::<u32>("limit", Self::VT_LIMIT, false)?
-                    .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
-                    .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
-                    .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
-                    .visit_field::<bool>("skip_locks", Self::VT_SKIP_LOCKS, false)?
-                    .visit_field::<bool>("skip_collections", Self::VT_SKIP_COLLECTIONS, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "query",
-                        Self::VT_QUERY,
-                        false,
-                    )?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct ScanRequestArgs<'a> {
-            pub consistency: u8,
-            pub min_revision: u64,
-            pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub reverse: bool,
-            pub keys_only: bool,
-            pub limit: u32,
-            pub page_bytes: u32,
-            pub snapshot: u64,
-            pub system: bool,
-            pub skip_locks: bool,
-            pub skip_collections: bool,
-            pub query: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-        }
-        impl<'a> Default for ScanRequestArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ScanRequestArgs {
-                    consistency: 0,
-                    min_revision: 0,
-                    first: None,
-                    end: None,
-                    reverse: false,
-                    keys_only: false,
-                    limit: 0,
-                    page_bytes: 0,
-                    snapshot: 0,
-                    system: false,
-                    skip_locks: false,
-                    skip_collections: false,
-                    query: None,
-                }
-            }
-        }
+  #[inline]
+  pub fn consistency(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ScanRequest::VT_CONSISTENCY, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn min_revision(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ScanRequest::VT_MIN_REVISION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn first(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanRequest::VT_FIRST, None)}
+  }
+  #[inline]
+  pub fn end(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanRequest::VT_END, None)}
+  }
+  #[inline]
+  pub fn reverse(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_REVERSE, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn keys_only(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_KEYS_ONLY, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn limit(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ScanRequest::VT_LIMIT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn page_bytes(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ScanRequest::VT_PAGE_BYTES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn snapshot(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ScanRequest::VT_SNAPSHOT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn system(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_SYSTEM, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn skip_locks(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_SKIP_LOCKS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn skip_collections(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanRequest::VT_SKIP_COLLECTIONS, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn query(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanRequest::VT_QUERY, None)}
+  }
+}
 
-        pub struct ScanRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_consistency(&mut self, consistency: u8) {
-                self.fbb_
-                    .push_slot::<u8>(ScanRequest::VT_CONSISTENCY, consistency, 0);
-            }
-            #[inline]
-            pub fn add_min_revision(&mut self, min_revision: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ScanRequest::VT_MIN_REVISION, min_revision, 0);
-            }
-            #[inline]
-            pub fn add_first(
-                &mut self,
-                first: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_FIRST, first);
-            }
-            #[inline]
-            pub fn add_end(
-                &mut self,
-                end: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_END, end);
-            }
-            #[inline]
-            pub fn add_reverse(&mut self, reverse: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ScanRequest::VT_REVERSE, reverse, false);
-            }
-            #[inline]
-            pub fn add_keys_only(&mut self, keys_only: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ScanRequest::VT_KEYS_ONLY, keys_only, false);
-            }
-            #[inline]
-            pub fn add_limit(&mut self, limit: u32) {
-                self.fbb_.push_slot::<u32>(ScanRequest::VT_LIMIT, limit, 0);
-            }
-            #[inline]
-            pub fn add_page_bytes(&mut self, page_bytes: u32) {
-                self.fbb_
-                    .push_slot::<u32>(ScanRequest::VT_PAGE_BYTES, page_bytes, 0);
-            }
-            #[inline]
-            pub fn add_snapshot(&mut self, snapshot: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ScanRequest::VT_SNAPSHOT, snapshot, 0);
-            }
-            #[inline]
-            pub fn add_system(&mut self, system: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ScanRequest::VT_SYSTEM, system, false);
-            }
-            #[inline]
-            pub fn add_skip_locks(&mut self, skip_locks: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ScanRequest::VT_SKIP_LOCKS, skip_locks, false);
-            }
-            #[inline]
-            pub fn add_skip_collections(&mut self, skip_collections: bool) {
-                self.fbb_.push_slot::<bool>(
-                    ScanRequest::VT_SKIP_COLLECTIONS,
-                    skip_collections,
-                    false,
-                );
-            }
-            #[inline]
-            pub fn add_query(
-                &mut self,
-                query: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_QUERY, query);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ScanRequestBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ScanRequestBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ScanRequest<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+impl ::flatbuffers::Verifiable for ScanRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u8>("consistency", Self::VT_CONSISTENCY, false)?
+     .visit_field::<u64>("min_revision", Self::VT_MIN_REVISION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("first", Self::VT_FIRST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("end", Self::VT_END, false)?
+     .visit_field::<bool>("reverse", Self::VT_REVERSE, false)?
+     .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
+     .visit_field::<u32>("limit", Self::VT_LIMIT, false)?
+     .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
+     .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
+     .visit_field::<bool>("system", Self::VT_SYSTEM, false)?
+     .visit_field::<bool>("skip_locks", Self::VT_SKIP_LOCKS, false)?
+     .visit_field::<bool>("skip_collections", Self::VT_SKIP_COLLECTIONS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("query", Self::VT_QUERY, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ScanRequestArgs<'a> {
+    pub consistency: u8,
+    pub min_revision: u64,
+    pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub reverse: bool,
+    pub keys_only: bool,
+    pub limit: u32,
+    pub page_bytes: u32,
+    pub snapshot: u64,
+    pub system: bool,
+    pub skip_locks: bool,
+    pub skip_collections: bool,
+    pub query: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ScanRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ScanRequestArgs {
+      consistency: 0,
+      min_revision: 0,
+      first: None,
+      end: None,
+      reverse: false,
+      keys_only: false,
+      limit: 0,
+      page_bytes: 0,
+      snapshot: 0,
+      system: false,
+      skip_locks: false,
+      skip_collections: false,
+      query: None,
+    }
+  }
+}
 
-        impl ::core::fmt::Debug for ScanRequest<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ScanRequest");
-                ds.field("consistency", &self.consistency());
-                ds.field("min_revision", &self.min_revision());
-                ds.field("first", &self.first());
-                ds.field("end", &self.end());
-                ds.field("reverse", &self.reverse());
-                ds.field("keys_only", &self.keys_only());
-                ds.field("limit", &self.limit());
-                ds.field("page_bytes", &self.page_bytes());
-                ds.field("snapshot", &self.snapshot());
-                ds.field("system", &self.system());
-                ds.field("skip_locks", &self.skip_locks());
-                ds.field("skip_collections", &self.skip_collections());
-                ds.field("query", &self.query());
-                ds.finish()
-            }
-        }
-        pub enum ScanPageOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+pub struct ScanRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_consistency(&mut self, consistency: u8) {
+    self.fbb_.push_slot::<u8>(ScanRequest::VT_CONSISTENCY, consistency, 0);
+  }
+  #[inline]
+  pub fn add_min_revision(&mut self, min_revision: u64) {
+    self.fbb_.push_slot::<u64>(ScanRequest::VT_MIN_REVISION, min_revision, 0);
+  }
+  #[inline]
+  pub fn add_first(&mut self, first: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_FIRST, first);
+  }
+  #[inline]
+  pub fn add_end(&mut self, end: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_END, end);
+  }
+  #[inline]
+  pub fn add_reverse(&mut self, reverse: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_REVERSE, reverse, false);
+  }
+  #[inline]
+  pub fn add_keys_only(&mut self, keys_only: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_KEYS_ONLY, keys_only, false);
+  }
+  #[inline]
+  pub fn add_limit(&mut self, limit: u32) {
+    self.fbb_.push_slot::<u32>(ScanRequest::VT_LIMIT, limit, 0);
+  }
+  #[inline]
+  pub fn add_page_bytes(&mut self, page_bytes: u32) {
+    self.fbb_.push_slot::<u32>(ScanRequest::VT_PAGE_BYTES, page_bytes, 0);
+  }
+  #[inline]
+  pub fn add_snapshot(&mut self, snapshot: u64) {
+    self.fbb_.push_slot::<u64>(ScanRequest::VT_SNAPSHOT, snapshot, 0);
+  }
+  #[inline]
+  pub fn add_system(&mut self, system: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_SYSTEM, system, false);
+  }
+  #[inline]
+  pub fn add_skip_locks(&mut self, skip_locks: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_SKIP_LOCKS, skip_locks, false);
+  }
+  #[inline]
+  pub fn add_skip_collections(&mut self, skip_collections: bool) {
+    self.fbb_.push_slot::<bool>(ScanRequest::VT_SKIP_COLLECTIONS, skip_collections, false);
+  }
+  #[inline]
+  pub fn add_query(&mut self, query: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanRequest::VT_QUERY, query);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ScanRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ScanRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        /// more: the range has further keys. Continue after the last key, or before it in a reverse scan.
-        /// snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
-        pub struct ScanPage<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+impl ::core::fmt::Debug for ScanRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ScanRequest");
+      ds.field("consistency", &self.consistency());
+      ds.field("min_revision", &self.min_revision());
+      ds.field("first", &self.first());
+      ds.field("end", &self.end());
+      ds.field("reverse", &self.reverse());
+      ds.field("keys_only", &self.keys_only());
+      ds.field("limit", &self.limit());
+      ds.field("page_bytes", &self.page_bytes());
+      ds.field("snapshot", &self.snapshot());
+      ds.field("system", &self.system());
+      ds.field("skip_locks", &self.skip_locks());
+      ds.field("skip_collections", &self.skip_collections());
+      ds.field("query", &self.query());
+      ds.finish()
+  }
+}
+pub enum ScanPageOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        impl<'a> ::flatbuffers::Follow<'a> for ScanPage<'a> {
-            type Inner = ScanPage<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+/// more: the range has further keys. Continue after the last key, or before it in a reverse scan.
+/// snapshot: the id of the read snapshot while `more` is true, and 0 otherwise.
+pub struct ScanPage<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ScanPage<'a> {
-            pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
-            pub const VT_MORE: ::flatbuffers::VOffsetT = 6;
-            pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 8;
-            pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 10;
-            pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
+impl<'a> ::flatbuffers::Follow<'a> for ScanPage<'a> {
+  type Inner = ScanPage<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ScanPage { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ScanPageArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ScanPage<'bldr>> {
-                let mut builder = ScanPageBuilder::new(_fbb);
-                builder.add_snapshot(args.snapshot);
-                builder.add_revision(args.revision);
-                if let Some(x) = args.data {
-                    builder.add_data(x);
-                }
-                if let Some(x) = args.entries {
-                    builder.add_entries(x);
-                }
-                builder.add_more(args.more);
-                builder.finish()
-            }
+impl<'a> ScanPage<'a> {
+  pub const VT_REVISION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_MORE: ::flatbuffers::VOffsetT = 6;
+  pub const VT_SNAPSHOT: ::flatbuffers::VOffsetT = 8;
+  pub const VT_ENTRIES: ::flatbuffers::VOffsetT = 10;
+  pub const VT_DATA: ::flatbuffers::VOffsetT = 12;
 
-            #[inline]
-            pub fn revision(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ScanPage::VT_REVISION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn more(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ScanPage::VT_MORE, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn snapshot(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ScanPage::VT_SNAPSHOT, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn entries(&self) -> Option<::flatbuffers::Vector<'a, EntryHeader>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, EntryHeader>>>(ScanPage::VT_ENTRIES, None)
-                }
-            }
-            #[inline]
-            pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ScanPage::VT_DATA,
-                            None,
-                        )
-                }
-            }
-        }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ScanPage { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ScanPageArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ScanPage<'bldr>> {
+    let mut builder = ScanPageBuilder::new(_fbb);
+    builder.add_snapshot(args.snapshot);
+    builder.add_revision(args.revision);
+    if let Some(x) = args.data { builder.add_data(x); }
+    if let Some(x) = args.entries { builder.add_entries(x); }
+    builder.add_more(args.more);
+    builder.finish()
+  }
 
-        impl ::flatbuffers::Verifiable for ScanPage<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
+
+  #[inline]
+  pub fn revision(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ScanPage::VT_REVISION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn more(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ScanPage::VT_MORE, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn snapshot(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ScanPage::VT_SNAPSHOT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn entries(&self) -> Option<::flatbuffers::Vector<'a, EntryHeader>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, EntryHeader>>>(ScanPage::VT_ENTRIES, None)}
+  }
+  #[inline]
+  pub fn data(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ScanPage::VT_DATA, None)}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ScanPage<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
      .visit_field::<u64>("revision", Self::VT_REVISION, false)?
      .visit_field::<bool>("more", Self::VT_MORE, false)?
      .visit_field::<u64>("snapshot", Self::VT_SNAPSHOT, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, EntryHeader>>>("entries", Self::VT_ENTRIES, false)?
      .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("data", Self::VT_DATA, false)?
      .finish();
-                Ok(())
-            }
-        }
-        pub struct ScanPageArgs<'a> {
-            pub revision: u64,
-            pub more: bool,
-            pub snapshot: u64,
-            pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
-            pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-        }
-        impl<'a> Default for ScanPageArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ScanPageArgs {
-                    revision: 0,
-                    more: false,
-                    snapshot: 0,
-                    entries: None,
-                    data: None,
-                }
-            }
-        }
+    Ok(())
+  }
+}
+pub struct ScanPageArgs<'a> {
+    pub revision: u64,
+    pub more: bool,
+    pub snapshot: u64,
+    pub entries: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, EntryHeader>>>,
+    pub data: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ScanPageArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ScanPageArgs {
+      revision: 0,
+      more: false,
+      snapshot: 0,
+      entries: None,
+      data: None,
+    }
+  }
+}
 
-        pub struct ScanPageBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanPageBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_revision(&mut self, revision: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ScanPage::VT_REVISION, revision, 0);
-            }
-            #[inline]
-            pub fn add_more(&mut self, more: bool) {
-                self.fbb_.push_slot::<bool>(ScanPage::VT_MORE, more, false);
-            }
-            #[inline]
-            pub fn add_snapshot(&mut self, snapshot: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ScanPage::VT_SNAPSHOT, snapshot, 0);
-            }
-            #[inline]
-            pub fn add_entries(
-                &mut self,
-                entries: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, EntryHeader>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanPage::VT_ENTRIES, entries);
-            }
-            #[inline]
-            pub fn add_data(
-                &mut self,
-                data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanPage::VT_DATA, data);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ScanPageBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ScanPageBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ScanPage<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+pub struct ScanPageBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ScanPageBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_revision(&mut self, revision: u64) {
+    self.fbb_.push_slot::<u64>(ScanPage::VT_REVISION, revision, 0);
+  }
+  #[inline]
+  pub fn add_more(&mut self, more: bool) {
+    self.fbb_.push_slot::<bool>(ScanPage::VT_MORE, more, false);
+  }
+  #[inline]
+  pub fn add_snapshot(&mut self, snapshot: u64) {
+    self.fbb_.push_slot::<u64>(ScanPage::VT_SNAPSHOT, snapshot, 0);
+  }
+  #[inline]
+  pub fn add_entries(&mut self, entries: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , EntryHeader>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanPage::VT_ENTRIES, entries);
+  }
+  #[inline]
+  pub fn add_data(&mut self, data: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ScanPage::VT_DATA, data);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ScanPageBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ScanPageBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ScanPage<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl ::core::fmt::Debug for ScanPage<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ScanPage");
-                ds.field("revision", &self.revision());
-                ds.field("more", &self.more());
-                ds.field("snapshot", &self.snapshot());
-                ds.field("entries", &self.entries());
-                ds.field("data", &self.data());
-                ds.finish()
-            }
-        }
-        pub enum ChangeRequestOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+impl ::core::fmt::Debug for ScanPage<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ScanPage");
+      ds.field("revision", &self.revision());
+      ds.field("more", &self.more());
+      ds.field("snapshot", &self.snapshot());
+      ds.field("entries", &self.entries());
+      ds.field("data", &self.data());
+      ds.finish()
+  }
+}
+pub enum ChangeRequestOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        /// Requests a group's change log from `position`, for the keys in [first, end). An empty bound means unbounded.
-        ///
-        /// next_unsent_key: where the initial scan of current values continues. The scan proceeds once all changes to lower
-        /// keys have been sent. Empty if no scan is in progress.
-        /// kinds: bit n selects changes of kind n. Splits are always returned.
-        /// page_bytes: the page ends after the command that exceeds this size.
-        /// long_poll: delay the response until there is a change, or until shortly before the deadline.
-        /// cluster: the id of the cluster to which `position` belongs, or empty to accept any.
-        pub struct ChangeRequest<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+/// Requests a group's change log from `position`, for the keys in [first, end). An empty bound means unbounded.
+///
+/// next_unsent_key: where the initial scan of current values continues. The scan proceeds once all changes to lower
+/// keys have been sent. Empty if no scan is in progress.
+/// kinds: bit n selects changes of kind n. Splits are always returned.
+/// page_bytes: the page ends after the command that exceeds this size.
+/// long_poll: delay the response until there is a change, or until shortly before the deadline.
+/// cluster: the id of the cluster to which `position` belongs, or empty to accept any.
+pub struct ChangeRequest<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for ChangeRequest<'a> {
-            type Inner = ChangeRequest<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+impl<'a> ::flatbuffers::Follow<'a> for ChangeRequest<'a> {
+  type Inner = ChangeRequest<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-        impl<'a> ChangeRequest<'a> {
-            pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
-            pub const VT_FIRST: ::flatbuffers::VOffsetT = 6;
-            pub const VT_END: ::flatbuffers::VOffsetT = 8;
-            pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 10;
-            pub const VT_KINDS: ::flatbuffers::VOffsetT = 12;
-            pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 14;
-            pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 16;
-            pub const VT_LONG_POLL: ::flatbuffers::VOffsetT = 18;
-            pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 20;
+impl<'a> ChangeRequest<'a> {
+  pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_FIRST: ::flatbuffers::VOffsetT = 6;
+  pub const VT_END: ::flatbuffers::VOffsetT = 8;
+  pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 10;
+  pub const VT_KINDS: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PAGE_BYTES: ::flatbuffers::VOffsetT = 14;
+  pub const VT_KEYS_ONLY: ::flatbuffers::VOffsetT = 16;
+  pub const VT_LONG_POLL: ::flatbuffers::VOffsetT = 18;
+  pub const VT_CLUSTER: ::flatbuffers::VOffsetT = 20;
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ChangeRequest { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ChangeRequestArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ChangeRequest<'bldr>> {
-                let mut builder = ChangeRequestBuilder::new(_fbb);
-                builder.add_position(args.position);
-                if let Some(x) = args.cluster {
-                    builder.add_cluster(x);
-                }
-                builder.add_page_bytes(args.page_bytes);
-                if let Some(x) = args.next_unsent_key {
-                    builder.add_next_unsent_key(x);
-                }
-                if let Some(x) = args.end {
-                    builder.add_end(x);
-                }
-                if let Some(x) = args.first {
-                    builder.add_first(x);
-                }
-                builder.add_long_poll(args.long_poll);
-                builder.add_keys_only(args.keys_only);
-                builder.add_kinds(args.kinds);
-                builder.finish()
-            }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangeRequest { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangeRequestArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangeRequest<'bldr>> {
+    let mut builder = ChangeRequestBuilder::new(_fbb);
+    builder.add_position(args.position);
+    if let Some(x) = args.cluster { builder.add_cluster(x); }
+    builder.add_page_bytes(args.page_bytes);
+    if let Some(x) = args.next_unsent_key { builder.add_next_unsent_key(x); }
+    if let Some(x) = args.end { builder.add_end(x); }
+    if let Some(x) = args.first { builder.add_first(x); }
+    builder.add_long_poll(args.long_poll);
+    builder.add_keys_only(args.keys_only);
+    builder.add_kinds(args.kinds);
+    builder.finish()
+  }
 
-            #[inline]
-            pub fn position(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ChangeRequest::VT_POSITION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn first(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ChangeRequest::VT_FIRST,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn end(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ChangeRequest::VT_END,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ChangeRequest::VT_NEXT_UNSENT_KEY,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn kinds(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u8>(ChangeRequest::VT_KINDS, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn page_bytes(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ChangeRequest::VT_PAGE_BYTES, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn keys_only(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ChangeRequest::VT_KEYS_ONLY, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn long_poll(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ChangeRequest::VT_LONG_POLL, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn cluster(&self) -> Option<&'a str> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        ChangeRequest::VT_CLUSTER,
-                        None,
-                    )
-                }
-            }
-        }
 
-        impl ::flatbuffers::Verifiable for ChangeRequest<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<u64>("position", Self::VT_POSITION, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "first",
-                        Self::VT_FIRST,
-                        false,
-                    )?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "end",
-                        Self::VT_END,
-                        false,
-                    )?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "next_unsent_key",
-                        Self::VT_NEXT_UNSENT_KEY,
-                        false,
-                    )?
-                    .visit_field::<u8>("kinds", Self::VT_KINDS, false)?
-                    .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
-                    .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
-                    .visit_field::<bool>("long_poll", Self::VT_LONG_POLL, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<&str>>(
-                        "cluster",
-                        Self::VT_CLUSTER,
-                        false,
-                    )?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct ChangeRequestArgs<'a> {
-            pub position: u64,
-            pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub kinds: u8,
-            pub page_bytes: u32,
-            pub keys_only: bool,
-            pub long_poll: bool,
-            pub cluster: Option<::flatbuffers::WIPOffset<&'a str>>,
-        }
-        impl<'a> Default for ChangeRequestArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ChangeRequestArgs {
-                    position: 0,
-                    first: None,
-                    end: None,
-                    next_unsent_key: None,
-                    kinds: 0,
-                    page_bytes: 0,
-                    keys_only: false,
-                    long_poll: false,
-                    cluster: None,
-                }
-            }
-        }
+  #[inline]
+  pub fn position(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangeRequest::VT_POSITION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn first(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_FIRST, None)}
+  }
+  #[inline]
+  pub fn end(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_END, None)}
+  }
+  #[inline]
+  pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangeRequest::VT_NEXT_UNSENT_KEY, None)}
+  }
+  #[inline]
+  pub fn kinds(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ChangeRequest::VT_KINDS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn page_bytes(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ChangeRequest::VT_PAGE_BYTES, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn keys_only(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ChangeRequest::VT_KEYS_ONLY, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn long_poll(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ChangeRequest::VT_LONG_POLL, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn cluster(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ChangeRequest::VT_CLUSTER, None)}
+  }
+}
 
-        pub struct ChangeRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeRequestBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_position(&mut self, position: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ChangeRequest::VT_POSITION, position, 0);
-            }
-            #[inline]
-            pub fn add_first(
-                &mut self,
-                first: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ChangeRequest::VT_FIRST,
-                    first,
-                );
-            }
-            #[inline]
-            pub fn add_end(
-                &mut self,
-                end: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_END, end);
-            }
-            #[inline]
-            pub fn add_next_unsent_key(
-                &mut self,
-                next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ChangeRequest::VT_NEXT_UNSENT_KEY,
-                    next_unsent_key,
-                );
-            }
-            #[inline]
-            pub fn add_kinds(&mut self, kinds: u8) {
-                self.fbb_.push_slot::<u8>(ChangeRequest::VT_KINDS, kinds, 0);
-            }
-            #[inline]
-            pub fn add_page_bytes(&mut self, page_bytes: u32) {
-                self.fbb_
-                    .push_slot::<u32>(ChangeRequest::VT_PAGE_BYTES, page_bytes, 0);
-            }
-            #[inline]
-            pub fn add_keys_only(&mut self, keys_only: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ChangeRequest::VT_KEYS_ONLY, keys_only, false);
-            }
-            #[inline]
-            pub fn add_long_poll(&mut self, long_poll: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ChangeRequest::VT_LONG_POLL, long_poll, false);
-            }
-            #[inline]
-            pub fn add_cluster(&mut self, cluster: ::flatbuffers::WIPOffset<&'b str>) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ChangeRequest::VT_CLUSTER,
-                    cluster,
-                );
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ChangeRequestBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ChangeRequestBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangeRequest<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+impl ::flatbuffers::Verifiable for ChangeRequest<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("position", Self::VT_POSITION, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("first", Self::VT_FIRST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("end", Self::VT_END, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next_unsent_key", Self::VT_NEXT_UNSENT_KEY, false)?
+     .visit_field::<u8>("kinds", Self::VT_KINDS, false)?
+     .visit_field::<u32>("page_bytes", Self::VT_PAGE_BYTES, false)?
+     .visit_field::<bool>("keys_only", Self::VT_KEYS_ONLY, false)?
+     .visit_field::<bool>("long_poll", Self::VT_LONG_POLL, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("cluster", Self::VT_CLUSTER, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangeRequestArgs<'a> {
+    pub position: u64,
+    pub first: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub end: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub kinds: u8,
+    pub page_bytes: u32,
+    pub keys_only: bool,
+    pub long_poll: bool,
+    pub cluster: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for ChangeRequestArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangeRequestArgs {
+      position: 0,
+      first: None,
+      end: None,
+      next_unsent_key: None,
+      kinds: 0,
+      page_bytes: 0,
+      keys_only: false,
+      long_poll: false,
+      cluster: None,
+    }
+  }
+}
 
-        impl ::core::fmt::Debug for ChangeRequest<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ChangeRequest");
-                ds.field("position", &self.position());
-                ds.field("first", &self.first());
-                ds.field("end", &self.end());
-                ds.field("next_unsent_key", &self.next_unsent_key());
-                ds.field("kinds", &self.kinds());
-                ds.field("page_bytes", &self.page_bytes());
-                ds.field("keys_only", &self.keys_only());
-                ds.field("long_poll", &self.long_poll());
-                ds.field("cluster", &self.cluster());
-                ds.finish()
-            }
-        }
-        pub enum ChangePageOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+pub struct ChangeRequestBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangeRequestBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_position(&mut self, position: u64) {
+    self.fbb_.push_slot::<u64>(ChangeRequest::VT_POSITION, position, 0);
+  }
+  #[inline]
+  pub fn add_first(&mut self, first: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_FIRST, first);
+  }
+  #[inline]
+  pub fn add_end(&mut self, end: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_END, end);
+  }
+  #[inline]
+  pub fn add_next_unsent_key(&mut self, next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_NEXT_UNSENT_KEY, next_unsent_key);
+  }
+  #[inline]
+  pub fn add_kinds(&mut self, kinds: u8) {
+    self.fbb_.push_slot::<u8>(ChangeRequest::VT_KINDS, kinds, 0);
+  }
+  #[inline]
+  pub fn add_page_bytes(&mut self, page_bytes: u32) {
+    self.fbb_.push_slot::<u32>(ChangeRequest::VT_PAGE_BYTES, page_bytes, 0);
+  }
+  #[inline]
+  pub fn add_keys_only(&mut self, keys_only: bool) {
+    self.fbb_.push_slot::<bool>(ChangeRequest::VT_KEYS_ONLY, keys_only, false);
+  }
+  #[inline]
+  pub fn add_long_poll(&mut self, long_poll: bool) {
+    self.fbb_.push_slot::<bool>(ChangeRequest::VT_LONG_POLL, long_poll, false);
+  }
+  #[inline]
+  pub fn add_cluster(&mut self, cluster: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangeRequest::VT_CLUSTER, cluster);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangeRequestBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangeRequestBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangeRequest<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        /// position, next_unsent_key: the values to pass in the next request.
-        /// last: the end of the change log on the responding replica.
-        /// changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
-        pub struct ChangePage<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+impl ::core::fmt::Debug for ChangeRequest<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangeRequest");
+      ds.field("position", &self.position());
+      ds.field("first", &self.first());
+      ds.field("end", &self.end());
+      ds.field("next_unsent_key", &self.next_unsent_key());
+      ds.field("kinds", &self.kinds());
+      ds.field("page_bytes", &self.page_bytes());
+      ds.field("keys_only", &self.keys_only());
+      ds.field("long_poll", &self.long_poll());
+      ds.field("cluster", &self.cluster());
+      ds.finish()
+  }
+}
+pub enum ChangePageOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        impl<'a> ::flatbuffers::Follow<'a> for ChangePage<'a> {
-            type Inner = ChangePage<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+/// position, next_unsent_key: the values to pass in the next request.
+/// last: the end of the change log on the responding replica.
+/// changes: a sequence of ChangeHeader, key and value. A split is always the last change of its page.
+pub struct ChangePage<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-        impl<'a> ChangePage<'a> {
-            pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
-            pub const VT_LAST: ::flatbuffers::VOffsetT = 6;
-            pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 8;
-            pub const VT_CHANGES: ::flatbuffers::VOffsetT = 10;
+impl<'a> ::flatbuffers::Follow<'a> for ChangePage<'a> {
+  type Inner = ChangePage<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ChangePage { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ChangePageArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ChangePage<'bldr>> {
-                let mut builder = ChangePageBuilder::new(_fbb);
-                builder.add_last(args.last);
-                builder.add_position(args.position);
-                if let Some(x) = args.changes {
-                    builder.add_changes(x);
-                }
-                if let Some(x) = args.next_unsent_key {
-                    builder.add_next_unsent_key(x);
-                }
-                builder.finish()
-            }
+impl<'a> ChangePage<'a> {
+  pub const VT_POSITION: ::flatbuffers::VOffsetT = 4;
+  pub const VT_LAST: ::flatbuffers::VOffsetT = 6;
+  pub const VT_NEXT_UNSENT_KEY: ::flatbuffers::VOffsetT = 8;
+  pub const VT_CHANGES: ::flatbuffers::VOffsetT = 10;
 
-            #[inline]
-            pub fn position(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ChangePage::VT_POSITION, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn last(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u64>(ChangePage::VT_LAST, Some(0)).unwrap() }
-            }
-            #[inline]
-            pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ChangePage::VT_NEXT_UNSENT_KEY,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn changes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(
-                            ChangePage::VT_CHANGES,
-                            None,
-                        )
-                }
-            }
-        }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ChangePage { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ChangePageArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ChangePage<'bldr>> {
+    let mut builder = ChangePageBuilder::new(_fbb);
+    builder.add_last(args.last);
+    builder.add_position(args.position);
+    if let Some(x) = args.changes { builder.add_changes(x); }
+    if let Some(x) = args.next_unsent_key { builder.add_next_unsent_key(x); }
+    builder.finish()
+  }
 
-        impl ::flatbuffers::Verifiable for ChangePage<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<u64>("position", Self::VT_POSITION, false)?
-                    .visit_field::<u64>("last", Self::VT_LAST, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "next_unsent_key",
-                        Self::VT_NEXT_UNSENT_KEY,
-                        false,
-                    )?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>(
-                        "changes",
-                        Self::VT_CHANGES,
-                        false,
-                    )?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct ChangePageArgs<'a> {
-            pub position: u64,
-            pub last: u64,
-            pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-            pub changes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
-        }
-        impl<'a> Default for ChangePageArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ChangePageArgs {
-                    position: 0,
-                    last: 0,
-                    next_unsent_key: None,
-                    changes: None,
-                }
-            }
-        }
 
-        pub struct ChangePageBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangePageBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_position(&mut self, position: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ChangePage::VT_POSITION, position, 0);
-            }
-            #[inline]
-            pub fn add_last(&mut self, last: u64) {
-                self.fbb_.push_slot::<u64>(ChangePage::VT_LAST, last, 0);
-            }
-            #[inline]
-            pub fn add_next_unsent_key(
-                &mut self,
-                next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ChangePage::VT_NEXT_UNSENT_KEY,
-                    next_unsent_key,
-                );
-            }
-            #[inline]
-            pub fn add_changes(
-                &mut self,
-                changes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u8>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ChangePage::VT_CHANGES,
-                    changes,
-                );
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ChangePageBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ChangePageBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangePage<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+  #[inline]
+  pub fn position(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangePage::VT_POSITION, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn last(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ChangePage::VT_LAST, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn next_unsent_key(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_NEXT_UNSENT_KEY, None)}
+  }
+  #[inline]
+  pub fn changes(&self) -> Option<::flatbuffers::Vector<'a, u8>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u8>>>(ChangePage::VT_CHANGES, None)}
+  }
+}
 
-        impl ::core::fmt::Debug for ChangePage<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ChangePage");
-                ds.field("position", &self.position());
-                ds.field("last", &self.last());
-                ds.field("next_unsent_key", &self.next_unsent_key());
-                ds.field("changes", &self.changes());
-                ds.finish()
-            }
-        }
-        pub enum MemberOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+impl ::flatbuffers::Verifiable for ChangePage<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("position", Self::VT_POSITION, false)?
+     .visit_field::<u64>("last", Self::VT_LAST, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("next_unsent_key", Self::VT_NEXT_UNSENT_KEY, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u8>>>("changes", Self::VT_CHANGES, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ChangePageArgs<'a> {
+    pub position: u64,
+    pub last: u64,
+    pub next_unsent_key: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+    pub changes: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u8>>>,
+}
+impl<'a> Default for ChangePageArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ChangePageArgs {
+      position: 0,
+      last: 0,
+      next_unsent_key: None,
+      changes: None,
+    }
+  }
+}
 
-        /// One member of a group.
-        ///
-        /// id: the replica id. Its lower 32 bits are the node id.
-        /// directory id: the id of the node's data directory, or 0 if none has been recorded yet.
-        /// role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
-        /// address: the node's peer address. If it is empty, each peer uses the address from its own options.
-        pub struct Member<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+pub struct ChangePageBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ChangePageBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_position(&mut self, position: u64) {
+    self.fbb_.push_slot::<u64>(ChangePage::VT_POSITION, position, 0);
+  }
+  #[inline]
+  pub fn add_last(&mut self, last: u64) {
+    self.fbb_.push_slot::<u64>(ChangePage::VT_LAST, last, 0);
+  }
+  #[inline]
+  pub fn add_next_unsent_key(&mut self, next_unsent_key: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_NEXT_UNSENT_KEY, next_unsent_key);
+  }
+  #[inline]
+  pub fn add_changes(&mut self, changes: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u8>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ChangePage::VT_CHANGES, changes);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ChangePageBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ChangePageBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ChangePage<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for Member<'a> {
-            type Inner = Member<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+impl ::core::fmt::Debug for ChangePage<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ChangePage");
+      ds.field("position", &self.position());
+      ds.field("last", &self.last());
+      ds.field("next_unsent_key", &self.next_unsent_key());
+      ds.field("changes", &self.changes());
+      ds.finish()
+  }
+}
+pub enum MemberOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-        impl<'a> Member<'a> {
-            pub const VT_ID: ::flatbuffers::VOffsetT = 4;
-            pub const VT_DIRECTORY_ID: ::flatbuffers::VOffsetT = 6;
-            pub const VT_ROLE: ::flatbuffers::VOffsetT = 8;
-            pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 10;
+/// One member of a group.
+///
+/// id: the replica id. Its lower 32 bits are the node id.
+/// directory id: the id of the node's data directory, or 0 if none has been recorded yet.
+/// role: a bit set of 1 = voter, 2 = voter in the outgoing half of a joint configuration, 4 = learner.
+/// address: the node's peer address. If it is empty, each peer uses the address from its own options.
+pub struct Member<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                Member { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args MemberArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<Member<'bldr>> {
-                let mut builder = MemberBuilder::new(_fbb);
-                builder.add_directory_id(args.directory_id);
-                builder.add_id(args.id);
-                if let Some(x) = args.address {
-                    builder.add_address(x);
-                }
-                builder.add_role(args.role);
-                builder.finish()
-            }
+impl<'a> ::flatbuffers::Follow<'a> for Member<'a> {
+  type Inner = Member<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-            #[inline]
-            pub fn id(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u64>(Member::VT_ID, Some(0)).unwrap() }
-            }
-            #[inline]
-            pub fn directory_id(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(Member::VT_DIRECTORY_ID, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn role(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u8>(Member::VT_ROLE, Some(1)).unwrap() }
-            }
-            #[inline]
-            pub fn address(&self) -> Option<&'a str> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<&str>>(Member::VT_ADDRESS, None)
-                }
-            }
-        }
+impl<'a> Member<'a> {
+  pub const VT_ID: ::flatbuffers::VOffsetT = 4;
+  pub const VT_DIRECTORY_ID: ::flatbuffers::VOffsetT = 6;
+  pub const VT_ROLE: ::flatbuffers::VOffsetT = 8;
+  pub const VT_ADDRESS: ::flatbuffers::VOffsetT = 10;
 
-        impl ::flatbuffers::Verifiable for Member<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<u64>("id", Self::VT_ID, false)?
-                    .visit_field::<u64>("directory_id", Self::VT_DIRECTORY_ID, false)?
-                    .visit_field::<u8>("role", Self::VT_ROLE, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<&str>>(
-                        "address",
-                        Self::VT_ADDRESS,
-                        false,
-                    )?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct MemberArgs<'a> {
-            pub id: u64,
-            pub directory_id: u64,
-            pub role: u8,
-            pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
-        }
-        impl<'a> Default for MemberArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                MemberArgs {
-                    id: 0,
-                    directory_id: 0,
-                    role: 1,
-                    address: None,
-                }
-            }
-        }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    Member { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args MemberArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<Member<'bldr>> {
+    let mut builder = MemberBuilder::new(_fbb);
+    builder.add_directory_id(args.directory_id);
+    builder.add_id(args.id);
+    if let Some(x) = args.address { builder.add_address(x); }
+    builder.add_role(args.role);
+    builder.finish()
+  }
 
-        pub struct MemberBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MemberBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_id(&mut self, id: u64) {
-                self.fbb_.push_slot::<u64>(Member::VT_ID, id, 0);
-            }
-            #[inline]
-            pub fn add_directory_id(&mut self, directory_id: u64) {
-                self.fbb_
-                    .push_slot::<u64>(Member::VT_DIRECTORY_ID, directory_id, 0);
-            }
-            #[inline]
-            pub fn add_role(&mut self, role: u8) {
-                self.fbb_.push_slot::<u8>(Member::VT_ROLE, role, 1);
-            }
-            #[inline]
-            pub fn add_address(&mut self, address: ::flatbuffers::WIPOffset<&'b str>) {
-                self.fbb_
-                    .push_slot_always::<::flatbuffers::WIPOffset<_>>(Member::VT_ADDRESS, address);
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> MemberBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                MemberBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<Member<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
 
-        impl ::core::fmt::Debug for Member<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("Member");
-                ds.field("id", &self.id());
-                ds.field("directory_id", &self.directory_id());
-                ds.field("role", &self.role());
-                ds.field("address", &self.address());
-                ds.finish()
-            }
-        }
-        pub enum ConfStateOffset {}
-        #[derive(Copy, Clone, PartialEq)]
+  #[inline]
+  pub fn id(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Member::VT_ID, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn directory_id(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(Member::VT_DIRECTORY_ID, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn role(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(Member::VT_ROLE, Some(1)).unwrap()}
+  }
+  #[inline]
+  pub fn address(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(Member::VT_ADDRESS, None)}
+  }
+}
 
-        /// A group's configuration, which is the payload of a configuration entry.
-        ///
-        /// next_id: the lowest id that has never been assigned, or 0 if membership has never changed.
-        /// voters: the target number of voters.
-        /// level, level_since: the active feature level, and the first eraft version that supports it. Older versions must
-        /// still be able to read these two fields, so that they can explain why they refuse to start.
-        /// parent: in the initial configuration of a split child, the parent group. Otherwise 0.
-        pub struct ConfState<'a> {
-            pub _tab: ::flatbuffers::Table<'a>,
-        }
+impl ::flatbuffers::Verifiable for Member<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<u64>("id", Self::VT_ID, false)?
+     .visit_field::<u64>("directory_id", Self::VT_DIRECTORY_ID, false)?
+     .visit_field::<u8>("role", Self::VT_ROLE, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("address", Self::VT_ADDRESS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct MemberArgs<'a> {
+    pub id: u64,
+    pub directory_id: u64,
+    pub role: u8,
+    pub address: Option<::flatbuffers::WIPOffset<&'a str>>,
+}
+impl<'a> Default for MemberArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    MemberArgs {
+      id: 0,
+      directory_id: 0,
+      role: 1,
+      address: None,
+    }
+  }
+}
 
-        impl<'a> ::flatbuffers::Follow<'a> for ConfState<'a> {
-            type Inner = ConfState<'a>;
-            #[inline]
-            unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
-                Self {
-                    _tab: unsafe { ::flatbuffers::Table::new(buf, loc) },
-                }
-            }
-        }
+pub struct MemberBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> MemberBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_id(&mut self, id: u64) {
+    self.fbb_.push_slot::<u64>(Member::VT_ID, id, 0);
+  }
+  #[inline]
+  pub fn add_directory_id(&mut self, directory_id: u64) {
+    self.fbb_.push_slot::<u64>(Member::VT_DIRECTORY_ID, directory_id, 0);
+  }
+  #[inline]
+  pub fn add_role(&mut self, role: u8) {
+    self.fbb_.push_slot::<u8>(Member::VT_ROLE, role, 1);
+  }
+  #[inline]
+  pub fn add_address(&mut self, address: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(Member::VT_ADDRESS, address);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> MemberBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    MemberBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<Member<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
 
-        impl<'a> ConfState<'a> {
-            pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 4;
-            pub const VT_NEXT_ID: ::flatbuffers::VOffsetT = 6;
-            pub const VT_VOTERS: ::flatbuffers::VOffsetT = 8;
-            pub const VT_LEVEL: ::flatbuffers::VOffsetT = 10;
-            pub const VT_LEVEL_SINCE: ::flatbuffers::VOffsetT = 12;
-            pub const VT_PARENT: ::flatbuffers::VOffsetT = 14;
-            pub const VT_SPLIT_SIZE: ::flatbuffers::VOffsetT = 16;
-            pub const VT_SPLIT_LOAD: ::flatbuffers::VOffsetT = 18;
-            pub const VT_ORIGIN_FROM: ::flatbuffers::VOffsetT = 20;
-            pub const VT_ORIGIN_BY: ::flatbuffers::VOffsetT = 22;
-            pub const VT_ORIGIN_LIMIT: ::flatbuffers::VOffsetT = 24;
-            pub const VT_CHECKED_AT_MS: ::flatbuffers::VOffsetT = 26;
-            pub const VT_DIVERGED: ::flatbuffers::VOffsetT = 28;
-            pub const VT_IS_DISPUTED: ::flatbuffers::VOffsetT = 30;
-            pub const VT_READ_LEASE_MS: ::flatbuffers::VOffsetT = 32;
-            pub const VT_BACKUP_TARGET: ::flatbuffers::VOffsetT = 34;
-            pub const VT_BACKUP_FULL_EVERY_MS: ::flatbuffers::VOffsetT = 36;
-            pub const VT_BACKUP_RETENTION_MS: ::flatbuffers::VOffsetT = 38;
+impl ::core::fmt::Debug for Member<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("Member");
+      ds.field("id", &self.id());
+      ds.field("directory_id", &self.directory_id());
+      ds.field("role", &self.role());
+      ds.field("address", &self.address());
+      ds.finish()
+  }
+}
+pub enum ConfStateOffset {}
+#[derive(Copy, Clone, PartialEq)]
 
-            #[inline]
-            pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
-                ConfState { _tab: table }
-            }
-            #[allow(unused_mut)]
-            pub fn create<
-                'bldr: 'args,
-                'args: 'mut_bldr,
-                'mut_bldr,
-                A: ::flatbuffers::Allocator + 'bldr,
-            >(
-                _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
-                args: &'args ConfStateArgs<'args>,
-            ) -> ::flatbuffers::WIPOffset<ConfState<'bldr>> {
-                let mut builder = ConfStateBuilder::new(_fbb);
-                builder.add_backup_retention_ms(args.backup_retention_ms);
-                builder.add_backup_full_every_ms(args.backup_full_every_ms);
-                builder.add_checked_at_ms(args.checked_at_ms);
-                builder.add_origin_limit(args.origin_limit);
-                builder.add_split_load(args.split_load);
-                builder.add_split_size(args.split_size);
-                builder.add_next_id(args.next_id);
-                if let Some(x) = args.backup_target {
-                    builder.add_backup_target(x);
-                }
-                builder.add_read_lease_ms(args.read_lease_ms);
-                if let Some(x) = args.diverged {
-                    builder.add_diverged(x);
-                }
-                builder.add_origin_from(args.origin_from);
-                builder.add_parent(args.parent);
-                if let Some(x) = args.level_since {
-                    builder.add_level_since(x);
-                }
-                builder.add_level(args.level);
-                if let Some(x) = args.members {
-                    builder.add_members(x);
-                }
-                builder.add_is_disputed(args.is_disputed);
-                builder.add_origin_by(args.origin_by);
-                builder.add_voters(args.voters);
-                builder.finish()
-            }
+/// A group's configuration, which is the payload of a configuration entry.
+///
+/// next_id: the lowest id that has never been assigned, or 0 if membership has never changed.
+/// voters: the target number of voters.
+/// level, level_since: the active feature level, and the first eraft version that supports it. Older versions must
+/// still be able to read these two fields, so that they can explain why they refuse to start.
+/// parent: in the initial configuration of a split child, the parent group. Otherwise 0.
+pub struct ConfState<'a> {
+  pub _tab: ::flatbuffers::Table<'a>,
+}
 
-            #[inline]
-            pub fn members(
-                &self,
-            ) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>
-            {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<
-                        ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>,
-                    >>(ConfState::VT_MEMBERS, None)
-                }
-            }
-            #[inline]
-            pub fn next_id(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_NEXT_ID, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn voters(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u8>(ConfState::VT_VOTERS, Some(0)).unwrap() }
-            }
-            #[inline]
-            pub fn level(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(ConfState::VT_LEVEL, Some(1)).unwrap() }
-            }
-            #[inline]
-            pub fn level_since(&self) -> Option<&'a str> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        ConfState::VT_LEVEL_SINCE,
-                        None,
-                    )
-                }
-            }
-            #[inline]
-            pub fn parent(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe { self._tab.get::<u32>(ConfState::VT_PARENT, Some(0)).unwrap() }
-            }
-            #[inline]
-            pub fn split_size(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_SPLIT_SIZE, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn split_load(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_SPLIT_LOAD, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn origin_from(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ConfState::VT_ORIGIN_FROM, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn origin_by(&self) -> u8 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u8>(ConfState::VT_ORIGIN_BY, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn origin_limit(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_ORIGIN_LIMIT, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn checked_at_ms(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_CHECKED_AT_MS, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn diverged(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(
-                            ConfState::VT_DIVERGED,
-                            None,
-                        )
-                }
-            }
-            #[inline]
-            pub fn is_disputed(&self) -> bool {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<bool>(ConfState::VT_IS_DISPUTED, Some(false))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn read_lease_ms(&self) -> u32 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u32>(ConfState::VT_READ_LEASE_MS, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn backup_target(&self) -> Option<&'a str> {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(
-                        ConfState::VT_BACKUP_TARGET,
-                        None,
-                    )
-                }
-            }
-            #[inline]
-            pub fn backup_full_every_ms(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_BACKUP_FULL_EVERY_MS, Some(0))
-                        .unwrap()
-                }
-            }
-            #[inline]
-            pub fn backup_retention_ms(&self) -> u64 {
-                // Safety:
-                // Created from valid Table for this object
-                // which contains a valid value in this slot
-                unsafe {
-                    self._tab
-                        .get::<u64>(ConfState::VT_BACKUP_RETENTION_MS, Some(0))
-                        .unwrap()
-                }
-            }
-        }
+impl<'a> ::flatbuffers::Follow<'a> for ConfState<'a> {
+  type Inner = ConfState<'a>;
+  #[inline]
+  unsafe fn follow(buf: &'a [u8], loc: usize) -> Self::Inner {
+    Self { _tab: unsafe { ::flatbuffers::Table::new(buf, loc) } }
+  }
+}
 
-        impl ::flatbuffers::Verifiable for ConfState<'_> {
-            #[inline]
-            fn run_verifier(
-                v: &mut ::flatbuffers::Verifier,
-                pos: usize,
-            ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
-                v.visit_table(pos)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<
-                        ::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>,
-                    >>("members", Self::VT_MEMBERS, false)?
-                    .visit_field::<u64>("next_id", Self::VT_NEXT_ID, false)?
-                    .visit_field::<u8>("voters", Self::VT_VOTERS, false)?
-                    .visit_field::<u32>("level", Self::VT_LEVEL, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<&str>>(
-                        "level_since",
-                        Self::VT_LEVEL_SINCE,
-                        false,
-                    )?
-                    .visit_field::<u32>("parent", Self::VT_PARENT, false)?
-                    .visit_field::<u64>("split_size", Self::VT_SPLIT_SIZE, false)?
-                    .visit_field::<u64>("split_load", Self::VT_SPLIT_LOAD, false)?
-                    .visit_field::<u32>("origin_from", Self::VT_ORIGIN_FROM, false)?
-                    .visit_field::<u8>("origin_by", Self::VT_ORIGIN_BY, false)?
-                    .visit_field::<u64>("origin_limit", Self::VT_ORIGIN_LIMIT, false)?
-                    .visit_field::<u64>("checked_at_ms", Self::VT_CHECKED_AT_MS, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>(
-                        "diverged",
-                        Self::VT_DIVERGED,
-                        false,
-                    )?
-                    .visit_field::<bool>("is_disputed", Self::VT_IS_DISPUTED, false)?
-                    .visit_field::<u32>("read_lease_ms", Self::VT_READ_LEASE_MS, false)?
-                    .visit_field::<::flatbuffers::ForwardsUOffset<&str>>(
-                        "backup_target",
-                        Self::VT_BACKUP_TARGET,
-                        false,
-                    )?
-                    .visit_field::<u64>(
-                        "backup_full_every_ms",
-                        Self::VT_BACKUP_FULL_EVERY_MS,
-                        false,
-                    )?
-                    .visit_field::<u64>("backup_retention_ms", Self::VT_BACKUP_RETENTION_MS, false)?
-                    .finish();
-                Ok(())
-            }
-        }
-        pub struct ConfStateArgs<'a> {
-            pub members: Option<
-                ::flatbuffers::WIPOffset<
-                    ::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>,
-                >,
-            >,
-            pub next_id: u64,
-            pub voters: u8,
-            pub level: u32,
-            pub level_since: Option<::flatbuffers::WIPOffset<&'a str>>,
-            pub parent: u32,
-            pub split_size: u64,
-            pub split_load: u64,
-            pub origin_from: u32,
-            pub origin_by: u8,
-            pub origin_limit: u64,
-            pub checked_at_ms: u64,
-            pub diverged: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
-            pub is_disputed: bool,
-            pub read_lease_ms: u32,
-            pub backup_target: Option<::flatbuffers::WIPOffset<&'a str>>,
-            pub backup_full_every_ms: u64,
-            pub backup_retention_ms: u64,
-        }
-        impl<'a> Default for ConfStateArgs<'a> {
-            #[inline]
-            fn default() -> Self {
-                ConfStateArgs {
-                    members: None,
-                    next_id: 0,
-                    voters: 0,
-                    level: 1,
-                    level_since: None,
-                    parent: 0,
-                    split_size: 0,
-                    split_load: 0,
-                    origin_from: 0,
-                    origin_by: 0,
-                    origin_limit: 0,
-                    checked_at_ms: 0,
-                    diverged: None,
-                    is_disputed: false,
-                    read_lease_ms: 0,
-                    backup_target: None,
-                    backup_full_every_ms: 0,
-                    backup_retention_ms: 0,
-                }
-            }
-        }
+impl<'a> ConfState<'a> {
+  pub const VT_MEMBERS: ::flatbuffers::VOffsetT = 4;
+  pub const VT_NEXT_ID: ::flatbuffers::VOffsetT = 6;
+  pub const VT_VOTERS: ::flatbuffers::VOffsetT = 8;
+  pub const VT_LEVEL: ::flatbuffers::VOffsetT = 10;
+  pub const VT_LEVEL_SINCE: ::flatbuffers::VOffsetT = 12;
+  pub const VT_PARENT: ::flatbuffers::VOffsetT = 14;
+  pub const VT_SPLIT_SIZE: ::flatbuffers::VOffsetT = 16;
+  pub const VT_SPLIT_LOAD: ::flatbuffers::VOffsetT = 18;
+  pub const VT_ORIGIN_FROM: ::flatbuffers::VOffsetT = 20;
+  pub const VT_ORIGIN_BY: ::flatbuffers::VOffsetT = 22;
+  pub const VT_ORIGIN_LIMIT: ::flatbuffers::VOffsetT = 24;
+  pub const VT_CHECKED_AT_MS: ::flatbuffers::VOffsetT = 26;
+  pub const VT_DIVERGED: ::flatbuffers::VOffsetT = 28;
+  pub const VT_IS_DISPUTED: ::flatbuffers::VOffsetT = 30;
+  pub const VT_READ_LEASE_MS: ::flatbuffers::VOffsetT = 32;
+  pub const VT_BACKUP_TARGET: ::flatbuffers::VOffsetT = 34;
+  pub const VT_BACKUP_FULL_EVERY_MS: ::flatbuffers::VOffsetT = 36;
+  pub const VT_BACKUP_RETENTION_MS: ::flatbuffers::VOffsetT = 38;
 
-        pub struct ConfStateBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
-            fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
-        }
-        impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfStateBuilder<'a, 'b, A> {
-            #[inline]
-            pub fn add_members(
-                &mut self,
-                members: ::flatbuffers::WIPOffset<
-                    ::flatbuffers::Vector<'b, ::flatbuffers::ForwardsUOffset<Member<'b>>>,
-                >,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ConfState::VT_MEMBERS,
-                    members,
-                );
-            }
-            #[inline]
-            pub fn add_next_id(&mut self, next_id: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ConfState::VT_NEXT_ID, next_id, 0);
-            }
-            #[inline]
-            pub fn add_voters(&mut self, voters: u8) {
-                self.fbb_.push_slot::<u8>(ConfState::VT_VOTERS, voters, 0);
-            }
-            #[inline]
-            pub fn add_level(&mut self, level: u32) {
-                self.fbb_.push_slot::<u32>(ConfState::VT_LEVEL, level, 1);
-            }
-            #[inline]
-            pub fn add_level_since(&mut self, level_since: ::flatbuffers::WIPOffset<&'b str>) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ConfState::VT_LEVEL_SINCE,
-                    level_since,
-                );
-            }
-            #[inline]
-            pub fn add_parent(&mut self, parent: u32) {
-                self.fbb_.push_slot::<u32>(ConfState::VT_PARENT, parent, 0);
-            }
-            #[inline]
-            pub fn add_split_size(&mut self, split_size: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ConfState::VT_SPLIT_SIZE, split_size, 0);
-            }
-            #[inline]
-            pub fn add_split_load(&mut self, split_load: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ConfState::VT_SPLIT_LOAD, split_load, 0);
-            }
-            #[inline]
-            pub fn add_origin_from(&mut self, origin_from: u32) {
-                self.fbb_
-                    .push_slot::<u32>(ConfState::VT_ORIGIN_FROM, origin_from, 0);
-            }
-            #[inline]
-            pub fn add_origin_by(&mut self, origin_by: u8) {
-                self.fbb_
-                    .push_slot::<u8>(ConfState::VT_ORIGIN_BY, origin_by, 0);
-            }
-            #[inline]
-            pub fn add_origin_limit(&mut self, origin_limit: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ConfState::VT_ORIGIN_LIMIT, origin_limit, 0);
-            }
-            #[inline]
-            pub fn add_checked_at_ms(&mut self, checked_at_ms: u64) {
-                self.fbb_
-                    .push_slot::<u64>(ConfState::VT_CHECKED_AT_MS, checked_at_ms, 0);
-            }
-            #[inline]
-            pub fn add_diverged(
-                &mut self,
-                diverged: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b, u64>>,
-            ) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ConfState::VT_DIVERGED,
-                    diverged,
-                );
-            }
-            #[inline]
-            pub fn add_is_disputed(&mut self, is_disputed: bool) {
-                self.fbb_
-                    .push_slot::<bool>(ConfState::VT_IS_DISPUTED, is_disputed, false);
-            }
-            #[inline]
-            pub fn add_read_lease_ms(&mut self, read_lease_ms: u32) {
-                self.fbb_
-                    .push_slot::<u32>(ConfState::VT_READ_LEASE_MS, read_lease_ms, 0);
-            }
-            #[inline]
-            pub fn add_backup_target(&mut self, backup_target: ::flatbuffers::WIPOffset<&'b str>) {
-                self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(
-                    ConfState::VT_BACKUP_TARGET,
-                    backup_target,
-                );
-            }
-            #[inline]
-            pub fn add_backup_full_every_ms(&mut self, backup_full_every_ms: u64) {
-                self.fbb_.push_slot::<u64>(
-                    ConfState::VT_BACKUP_FULL_EVERY_MS,
-                    backup_full_every_ms,
-                    0,
-                );
-            }
-            #[inline]
-            pub fn add_backup_retention_ms(&mut self, backup_retention_ms: u64) {
-                self.fbb_.push_slot::<u64>(
-                    ConfState::VT_BACKUP_RETENTION_MS,
-                    backup_retention_ms,
-                    0,
-                );
-            }
-            #[inline]
-            pub fn new(
-                _fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
-            ) -> ConfStateBuilder<'a, 'b, A> {
-                let start = _fbb.start_table();
-                ConfStateBuilder {
-                    fbb_: _fbb,
-                    start_: start,
-                }
-            }
-            #[inline]
-            pub fn finish(self) -> ::flatbuffers::WIPOffset<ConfState<'a>> {
-                let o = self.fbb_.end_table(self.start_);
-                ::flatbuffers::WIPOffset::new(o.value())
-            }
-        }
+  #[inline]
+  pub unsafe fn init_from_table(table: ::flatbuffers::Table<'a>) -> Self {
+    ConfState { _tab: table }
+  }
+  #[allow(unused_mut)]
+  pub fn create<'bldr: 'args, 'args: 'mut_bldr, 'mut_bldr, A: ::flatbuffers::Allocator + 'bldr>(
+    _fbb: &'mut_bldr mut ::flatbuffers::FlatBufferBuilder<'bldr, A>,
+    args: &'args ConfStateArgs<'args>
+  ) -> ::flatbuffers::WIPOffset<ConfState<'bldr>> {
+    let mut builder = ConfStateBuilder::new(_fbb);
+    builder.add_backup_retention_ms(args.backup_retention_ms);
+    builder.add_backup_full_every_ms(args.backup_full_every_ms);
+    builder.add_checked_at_ms(args.checked_at_ms);
+    builder.add_origin_limit(args.origin_limit);
+    builder.add_split_load(args.split_load);
+    builder.add_split_size(args.split_size);
+    builder.add_next_id(args.next_id);
+    if let Some(x) = args.backup_target { builder.add_backup_target(x); }
+    builder.add_read_lease_ms(args.read_lease_ms);
+    if let Some(x) = args.diverged { builder.add_diverged(x); }
+    builder.add_origin_from(args.origin_from);
+    builder.add_parent(args.parent);
+    if let Some(x) = args.level_since { builder.add_level_since(x); }
+    builder.add_level(args.level);
+    if let Some(x) = args.members { builder.add_members(x); }
+    builder.add_is_disputed(args.is_disputed);
+    builder.add_origin_by(args.origin_by);
+    builder.add_voters(args.voters);
+    builder.finish()
+  }
 
-        impl ::core::fmt::Debug for ConfState<'_> {
-            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                let mut ds = f.debug_struct("ConfState");
-                ds.field("members", &self.members());
-                ds.field("next_id", &self.next_id());
-                ds.field("voters", &self.voters());
-                ds.field("level", &self.level());
-                ds.field("level_since", &self.level_since());
-                ds.field("parent", &self.parent());
-                ds.field("split_size", &self.split_size());
-                ds.field("split_load", &self.split_load());
-                ds.field("origin_from", &self.origin_from());
-                ds.field("origin_by", &self.origin_by());
-                ds.field("origin_limit", &self.origin_limit());
-                ds.field("checked_at_ms", &self.checked_at_ms());
-                ds.field("diverged", &self.diverged());
-                ds.field("is_disputed", &self.is_disputed());
-                ds.field("read_lease_ms", &self.read_lease_ms());
-                ds.field("backup_target", &self.backup_target());
-                ds.field("backup_full_every_ms", &self.backup_full_every_ms());
-                ds.field("backup_retention_ms", &self.backup_retention_ms());
-                ds.finish()
-            }
-        }
-    } // pub mod command
-} // pub mod eraft
+
+  #[inline]
+  pub fn members(&self) -> Option<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member>>>>(ConfState::VT_MEMBERS, None)}
+  }
+  #[inline]
+  pub fn next_id(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_NEXT_ID, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn voters(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ConfState::VT_VOTERS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn level(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ConfState::VT_LEVEL, Some(1)).unwrap()}
+  }
+  #[inline]
+  pub fn level_since(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ConfState::VT_LEVEL_SINCE, None)}
+  }
+  #[inline]
+  pub fn parent(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ConfState::VT_PARENT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn split_size(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_SPLIT_SIZE, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn split_load(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_SPLIT_LOAD, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_from(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ConfState::VT_ORIGIN_FROM, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_by(&self) -> u8 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u8>(ConfState::VT_ORIGIN_BY, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn origin_limit(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_ORIGIN_LIMIT, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn checked_at_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_CHECKED_AT_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn diverged(&self) -> Option<::flatbuffers::Vector<'a, u64>> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'a, u64>>>(ConfState::VT_DIVERGED, None)}
+  }
+  #[inline]
+  pub fn is_disputed(&self) -> bool {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<bool>(ConfState::VT_IS_DISPUTED, Some(false)).unwrap()}
+  }
+  #[inline]
+  pub fn read_lease_ms(&self) -> u32 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u32>(ConfState::VT_READ_LEASE_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn backup_target(&self) -> Option<&'a str> {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<::flatbuffers::ForwardsUOffset<&str>>(ConfState::VT_BACKUP_TARGET, None)}
+  }
+  #[inline]
+  pub fn backup_full_every_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_BACKUP_FULL_EVERY_MS, Some(0)).unwrap()}
+  }
+  #[inline]
+  pub fn backup_retention_ms(&self) -> u64 {
+    // Safety:
+    // Created from valid Table for this object
+    // which contains a valid value in this slot
+    unsafe { self._tab.get::<u64>(ConfState::VT_BACKUP_RETENTION_MS, Some(0)).unwrap()}
+  }
+}
+
+impl ::flatbuffers::Verifiable for ConfState<'_> {
+  #[inline]
+  fn run_verifier(
+    v: &mut ::flatbuffers::Verifier, pos: usize
+  ) -> Result<(), ::flatbuffers::InvalidFlatbuffer> {
+    v.visit_table(pos)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, ::flatbuffers::ForwardsUOffset<Member>>>>("members", Self::VT_MEMBERS, false)?
+     .visit_field::<u64>("next_id", Self::VT_NEXT_ID, false)?
+     .visit_field::<u8>("voters", Self::VT_VOTERS, false)?
+     .visit_field::<u32>("level", Self::VT_LEVEL, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("level_since", Self::VT_LEVEL_SINCE, false)?
+     .visit_field::<u32>("parent", Self::VT_PARENT, false)?
+     .visit_field::<u64>("split_size", Self::VT_SPLIT_SIZE, false)?
+     .visit_field::<u64>("split_load", Self::VT_SPLIT_LOAD, false)?
+     .visit_field::<u32>("origin_from", Self::VT_ORIGIN_FROM, false)?
+     .visit_field::<u8>("origin_by", Self::VT_ORIGIN_BY, false)?
+     .visit_field::<u64>("origin_limit", Self::VT_ORIGIN_LIMIT, false)?
+     .visit_field::<u64>("checked_at_ms", Self::VT_CHECKED_AT_MS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<::flatbuffers::Vector<'_, u64>>>("diverged", Self::VT_DIVERGED, false)?
+     .visit_field::<bool>("is_disputed", Self::VT_IS_DISPUTED, false)?
+     .visit_field::<u32>("read_lease_ms", Self::VT_READ_LEASE_MS, false)?
+     .visit_field::<::flatbuffers::ForwardsUOffset<&str>>("backup_target", Self::VT_BACKUP_TARGET, false)?
+     .visit_field::<u64>("backup_full_every_ms", Self::VT_BACKUP_FULL_EVERY_MS, false)?
+     .visit_field::<u64>("backup_retention_ms", Self::VT_BACKUP_RETENTION_MS, false)?
+     .finish();
+    Ok(())
+  }
+}
+pub struct ConfStateArgs<'a> {
+    pub members: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, ::flatbuffers::ForwardsUOffset<Member<'a>>>>>,
+    pub next_id: u64,
+    pub voters: u8,
+    pub level: u32,
+    pub level_since: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub parent: u32,
+    pub split_size: u64,
+    pub split_load: u64,
+    pub origin_from: u32,
+    pub origin_by: u8,
+    pub origin_limit: u64,
+    pub checked_at_ms: u64,
+    pub diverged: Option<::flatbuffers::WIPOffset<::flatbuffers::Vector<'a, u64>>>,
+    pub is_disputed: bool,
+    pub read_lease_ms: u32,
+    pub backup_target: Option<::flatbuffers::WIPOffset<&'a str>>,
+    pub backup_full_every_ms: u64,
+    pub backup_retention_ms: u64,
+}
+impl<'a> Default for ConfStateArgs<'a> {
+  #[inline]
+  fn default() -> Self {
+    ConfStateArgs {
+      members: None,
+      next_id: 0,
+      voters: 0,
+      level: 1,
+      level_since: None,
+      parent: 0,
+      split_size: 0,
+      split_load: 0,
+      origin_from: 0,
+      origin_by: 0,
+      origin_limit: 0,
+      checked_at_ms: 0,
+      diverged: None,
+      is_disputed: false,
+      read_lease_ms: 0,
+      backup_target: None,
+      backup_full_every_ms: 0,
+      backup_retention_ms: 0,
+    }
+  }
+}
+
+pub struct ConfStateBuilder<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> {
+  fbb_: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>,
+  start_: ::flatbuffers::WIPOffset<::flatbuffers::TableUnfinishedWIPOffset>,
+}
+impl<'a: 'b, 'b, A: ::flatbuffers::Allocator + 'a> ConfStateBuilder<'a, 'b, A> {
+  #[inline]
+  pub fn add_members(&mut self, members: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , ::flatbuffers::ForwardsUOffset<Member<'b >>>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_MEMBERS, members);
+  }
+  #[inline]
+  pub fn add_next_id(&mut self, next_id: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_NEXT_ID, next_id, 0);
+  }
+  #[inline]
+  pub fn add_voters(&mut self, voters: u8) {
+    self.fbb_.push_slot::<u8>(ConfState::VT_VOTERS, voters, 0);
+  }
+  #[inline]
+  pub fn add_level(&mut self, level: u32) {
+    self.fbb_.push_slot::<u32>(ConfState::VT_LEVEL, level, 1);
+  }
+  #[inline]
+  pub fn add_level_since(&mut self, level_since: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_LEVEL_SINCE, level_since);
+  }
+  #[inline]
+  pub fn add_parent(&mut self, parent: u32) {
+    self.fbb_.push_slot::<u32>(ConfState::VT_PARENT, parent, 0);
+  }
+  #[inline]
+  pub fn add_split_size(&mut self, split_size: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_SPLIT_SIZE, split_size, 0);
+  }
+  #[inline]
+  pub fn add_split_load(&mut self, split_load: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_SPLIT_LOAD, split_load, 0);
+  }
+  #[inline]
+  pub fn add_origin_from(&mut self, origin_from: u32) {
+    self.fbb_.push_slot::<u32>(ConfState::VT_ORIGIN_FROM, origin_from, 0);
+  }
+  #[inline]
+  pub fn add_origin_by(&mut self, origin_by: u8) {
+    self.fbb_.push_slot::<u8>(ConfState::VT_ORIGIN_BY, origin_by, 0);
+  }
+  #[inline]
+  pub fn add_origin_limit(&mut self, origin_limit: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_ORIGIN_LIMIT, origin_limit, 0);
+  }
+  #[inline]
+  pub fn add_checked_at_ms(&mut self, checked_at_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_CHECKED_AT_MS, checked_at_ms, 0);
+  }
+  #[inline]
+  pub fn add_diverged(&mut self, diverged: ::flatbuffers::WIPOffset<::flatbuffers::Vector<'b , u64>>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_DIVERGED, diverged);
+  }
+  #[inline]
+  pub fn add_is_disputed(&mut self, is_disputed: bool) {
+    self.fbb_.push_slot::<bool>(ConfState::VT_IS_DISPUTED, is_disputed, false);
+  }
+  #[inline]
+  pub fn add_read_lease_ms(&mut self, read_lease_ms: u32) {
+    self.fbb_.push_slot::<u32>(ConfState::VT_READ_LEASE_MS, read_lease_ms, 0);
+  }
+  #[inline]
+  pub fn add_backup_target(&mut self, backup_target: ::flatbuffers::WIPOffset<&'b  str>) {
+    self.fbb_.push_slot_always::<::flatbuffers::WIPOffset<_>>(ConfState::VT_BACKUP_TARGET, backup_target);
+  }
+  #[inline]
+  pub fn add_backup_full_every_ms(&mut self, backup_full_every_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_BACKUP_FULL_EVERY_MS, backup_full_every_ms, 0);
+  }
+  #[inline]
+  pub fn add_backup_retention_ms(&mut self, backup_retention_ms: u64) {
+    self.fbb_.push_slot::<u64>(ConfState::VT_BACKUP_RETENTION_MS, backup_retention_ms, 0);
+  }
+  #[inline]
+  pub fn new(_fbb: &'b mut ::flatbuffers::FlatBufferBuilder<'a, A>) -> ConfStateBuilder<'a, 'b, A> {
+    let start = _fbb.start_table();
+    ConfStateBuilder {
+      fbb_: _fbb,
+      start_: start,
+    }
+  }
+  #[inline]
+  pub fn finish(self) -> ::flatbuffers::WIPOffset<ConfState<'a>> {
+    let o = self.fbb_.end_table(self.start_);
+    ::flatbuffers::WIPOffset::new(o.value())
+  }
+}
+
+impl ::core::fmt::Debug for ConfState<'_> {
+  fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+    let mut ds = f.debug_struct("ConfState");
+      ds.field("members", &self.members());
+      ds.field("next_id", &self.next_id());
+      ds.field("voters", &self.voters());
+      ds.field("level", &self.level());
+      ds.field("level_since", &self.level_since());
+      ds.field("parent", &self.parent());
+      ds.field("split_size", &self.split_size());
+      ds.field("split_load", &self.split_load());
+      ds.field("origin_from", &self.origin_from());
+      ds.field("origin_by", &self.origin_by());
+      ds.field("origin_limit", &self.origin_limit());
+      ds.field("checked_at_ms", &self.checked_at_ms());
+      ds.field("diverged", &self.diverged());
+      ds.field("is_disputed", &self.is_disputed());
+      ds.field("read_lease_ms", &self.read_lease_ms());
+      ds.field("backup_target", &self.backup_target());
+      ds.field("backup_full_every_ms", &self.backup_full_every_ms());
+      ds.field("backup_retention_ms", &self.backup_retention_ms());
+      ds.finish()
+  }
+}
+}  // pub mod command
+}  // pub mod eraft
+
