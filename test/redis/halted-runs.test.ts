@@ -1,6 +1,7 @@
 // Tests for how long a shard remembers a halted run, with batches that bypass the client.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
 import { MiB } from '../../ts/base/limits.js';
 import { encodeRequest } from '../../ts/client/redis/request.js';
 import { EVAL, ScriptDigests } from '../../ts/client/redis/scripts.js';
@@ -64,8 +65,9 @@ test('a request that is still queued when its run halts does not overtake the po
   const kv = harness.client;
   await harness.runUntilDone(kv.redis('SET', 'a', ''));
   const script = kv.redis('EVAL', "redis.call('append', 'a', 1)".padEnd(600), 0);
+  await setImmediate(); // queues the script, without advancing virtual time
   // These fill the send window, so the last batch is sent after the script's response, and acknowledges it.
-  const fillers = Array.from({ length: 12 }, () => kv.redis('SET', 'b', Buffer.alloc(1_000_000)));
+  const fillers = Array.from({ length: 12 }, () => kv.put('b', Buffer.alloc(1_000_000)));
   await harness.runUntilDone(Promise.all([script, ...fillers, kv.redis('APPEND', 'a', 2)]));
   assert.equal(await harness.runUntilDone(kv.redis('GET', 'a')), '12');
 });
