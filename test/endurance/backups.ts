@@ -113,8 +113,8 @@ export class Backups {
   }
 
   /**
-   * Copies the target by hard links, so that pruning cannot delete a chain that is being read. Pruning deletes the newest
-   * file first and this links the oldest first, so no chain of the copy has a hole.
+   * Copies the target by hard links, so that pruning cannot delete a chain that is being read. Pruning deletes the
+   * newest file first and this links the oldest first, so no chain of the copy has a hole.
    */
   async #withCopyOfTarget(body: (location: string, catalog: Catalog) => Promise<void>): Promise<void> {
     await this.#withRestoreDir(async (location) => {

@@ -1,5 +1,5 @@
 // The BullMQ workload of the endurance test. Every acknowledged job must complete once, and the queue's history must
-// stay bounded. Completions are read from the queue's event stream, because a worker can lose the reply that reports one.
+// stay bounded. Completions are read from the queue's event stream, because a worker can lose the reply to one.
 import assert from 'node:assert/strict';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Queue, Worker } from 'bullmq';

@@ -1,5 +1,5 @@
-// The consistency checks of the endurance test. Background checks also run under the faults. A node logs a mismatch that
-// they find as an error, which fails the test.
+// The consistency checks of the endurance test. Background checks also run under the faults. A node logs a mismatch
+// that they find as an error, which fails the test.
 import assert from 'node:assert/strict';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Client } from '../../ts/client.js';

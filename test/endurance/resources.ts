@@ -1,4 +1,4 @@
-// Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they keep growing.
+// Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they grow.
 import { readdirSync } from 'node:fs';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import { median } from '../../bench/lib/rounds.js';
