@@ -1,6 +1,6 @@
 // The portable HTTP backend, built on node:http and the ws package.
 import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import type { AddressInfo, Socket } from 'node:net';
+import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
@@ -57,6 +57,11 @@ export class WsBackend implements HttpBackend {
   readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
+  /**
+   * Owns the port, so that node:http receives only the connections that were admitted. If node:http itself listened,
+   * Bun would parse requests natively, before any 'connection' listener, and serve plaintext on a TLS port.
+   */
+  readonly #listener = createTcpServer({ allowHalfOpen: true, noDelay: true });
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
@@ -84,9 +89,8 @@ export class WsBackend implements HttpBackend {
       requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * limits.httpRequestMs),
       keepAliveTimeout: limits.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
-      noDelay: true,
     });
-    this.#http.maxConnections = limits.socketsMax;
+    this.#listener.maxConnections = limits.socketsMax;
     this.#webSocketServer = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -107,7 +111,7 @@ export class WsBackend implements HttpBackend {
   }
 
   get port(): number {
-    return (this.#http.address() as AddressInfo).port;
+    return (this.#listener.address() as AddressInfo).port;
   }
 
   /** Counts the sockets that another backend has open on this port against `socketsMax`. */
@@ -123,37 +127,37 @@ export class WsBackend implements HttpBackend {
         clearInterval(this.#livenessTimer);
         reject(listenError(host, port, cause));
       };
-      this.#http.once('error', onError);
-      this.#http.listen({ host, port, exclusive: true }, () => {
-        this.#http.off('error', onError);
-        this.#installTlsAcceptor();
+      this.#listener.once('error', onError);
+      this.#listener.listen({ host, port, exclusive: true }, () => {
+        this.#listener.off('error', onError);
+        this.#acceptConnections();
         resolve();
       });
     });
   }
 
-  /**
-   * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http still owns the
-   * listening socket, because it enforces request timeouts only while it is listening.
-   */
-  #installTlsAcceptor(): void {
-    const httpListeners = this.#http.listeners('connection');
+  /** Passes new connections to node:http, after the TLS handshake if there is one. */
+  #acceptConnections(): void {
+    this.#http.emit('listening'); // starts the timer that enforces the request timeouts
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       pendingMax: pendingHandshakesMax(this.#limits),
       onAccepted: (socket) => {
         this.#certificateNames.set(socket, authenticatedClientName(socket));
-        for (const listener of httpListeners) listener.call(this.#http, socket);
+        this.#http.emit('connection', socket);
       },
       encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
     });
-    if (tlsAcceptor !== undefined)
-      this.#http.removeAllListeners('connection').on('connection', (socket) => tlsAcceptor.accept(socket));
+    this.#listener.on('connection', (socket) => {
+      if (tlsAcceptor === undefined) this.#http.emit('connection', socket);
+      else tlsAcceptor.accept(socket);
+    });
     this.#tlsAcceptor = tlsAcceptor;
   }
 
   stopListening(): void {
     this.#tlsAcceptor?.close();
+    this.#listener.close();
     this.#http.close();
     this.#http.closeIdleConnections();
   }
@@ -164,8 +168,9 @@ export class WsBackend implements HttpBackend {
       for (const connection of this.#connections) connection.terminate();
       this.#webSocketServer.close();
       this.#tlsAcceptor?.close();
-      if (this.#http.listening) this.#http.close(() => resolve());
+      if (this.#listener.listening) this.#listener.close(() => resolve());
       else resolve();
+      this.#http.close();
       this.#http.closeAllConnections();
     });
     return this.#closed;
