@@ -4,6 +4,7 @@ import type { Readable } from 'node:stream';
 import type { CompletedPart, S3 } from '@aws-sdk/client-s3';
 import { EraftError } from '../base/errors.js';
 import { clearTimeout, setTimeout, unixMs } from '../base/timers.js';
+import { assertTlsSupported } from '../base/tls-support.js';
 import { type BackupTarget, missingObjectError, NAME_PREFIX, type StoredObject, throwIfAborted } from './target.js';
 
 export interface S3Location {
@@ -170,6 +171,7 @@ function describeFailure(error: unknown): string {
 
 /** @param previous - A client whose connections the new one takes over. */
 async function createClient({ endpoint, region }: S3Location, previous?: S3): Promise<S3> {
+  if (!endpoint?.startsWith('http://')) assertTlsSupported();
   const sdk = await import('./s3-sdk.js');
   // The warning is about later versions of the SDK than the bundled one.
   process.env.AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED ??= 'true';

@@ -2,6 +2,7 @@
 import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { EraftError } from '../../base/errors.js';
+import { assertTlsSupported } from '../../base/tls-support.js';
 import type { PemTexts } from '../../tls/credentials.js';
 import { UsageError } from '../exit.js';
 import type { Io } from '../io.js';
@@ -46,6 +47,7 @@ export async function resolveSourceServer(
   if (scheme === undefined) throw invalidUrl('its scheme is not supported');
   if (url.hostname === '') throw invalidUrl('it has no host');
   if (!scheme.path.test(url.pathname + url.search + url.hash)) throw invalidUrl('unexpected text follows its address');
+  if (scheme.usesTls) assertTlsSupported();
   const pems = await readSourcePems(flags);
   if (!scheme.usesTls && Object.keys(pems).length > 0)
     throw invalidUrl('certificates are given, but it does not use TLS');
