@@ -7,6 +7,8 @@ import { CLI_PATH, cleanEnvironment } from './cli.js';
 /** The path of the CLI script that Node.js runs, and additional environment variables for it. */
 export interface LaunchOptions {
   readonly executable: string;
+  /** The command that runs the script instead of this process's Node.js. */
+  readonly runtime?: readonly string[];
   readonly env: Readonly<Record<string, string>>;
   /** Receives each line of the output. `log` then keeps only the newest lines. */
   readonly onLine?: (line: string) => void;
@@ -49,9 +51,10 @@ export class ServerProcess {
     ...extraArgs: string[]
   ): Promise<ServerProcess> {
     const addresses = ['--listen', `127.0.0.1:${port}`, '--peer-listen', `127.0.0.1:${peerPort}`];
+    const [command = process.execPath, ...flags] = options.runtime ?? [];
     const child = spawn(
-      process.execPath,
-      [options.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...extraArgs],
+      command,
+      [...flags, options.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...extraArgs],
       {
         env: cleanEnvironment(options.env),
         // --until-input-ends stops the child when its stdin closes, that is, when this process exits.
