@@ -58,7 +58,7 @@ const GROUPS = {
   integration: [
     ...['cli', 'state-machine', 'auth', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/node'],
     ...['client/client', 'client/process', 'client/failover', 'client/web-socket', 'client/web-socket-hostile'],
-    ...['transport/untrusted-peers', 'transport/tcp-network', 'backup/targets'],
+    ...['transport/untrusted-peers', 'transport/tcp-network', 'backup/targets', 'compatibility'],
   ],
   e2e: [
     ...['docs', 'cluster', 'package', 'bench', 'console', 'examples', 'server/schemathesis', 'doctor', 'monitoring'],
@@ -110,6 +110,7 @@ const REQUIREMENTS = {
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
   'package/server': ['Linux', 'git'],
+  'package/runtimes': ['eraft-node20', 'eraft-node22', 'eraft-node24', 'eraft-bun', 'eraft-deno', 'openssl'],
   'redis/python-queues': ['eraft-python'],
   'redis/differential': ['redis-server'],
   'redis/packages': ['redis-cli'],
