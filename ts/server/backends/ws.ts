@@ -117,7 +117,7 @@ export class WsBackend implements HttpBackend {
   /** Counts the sockets that another backend has open on this port against `socketsMax`. */
   reserveSockets(count: number): void {
     // Node.js 20 treats a limit of zero as no limit.
-    this.#http.maxConnections = Math.max(1, this.#limits.socketsMax - count);
+    this.#listener.maxConnections = Math.max(1, this.#limits.socketsMax - count);
   }
 
   listen(): Promise<void> {
