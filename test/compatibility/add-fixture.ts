@@ -74,13 +74,15 @@ async function writeCollections(store: Store, prefix: string, round: number, cou
 
 /** Each round adds to, changes and deletes some of the data of the previous one. */
 async function writeRound({ store, address }: Served, round: number, previous?: State): Promise<State> {
+  // A change of users flushes the store, so it comes first.
+  const name = `round${round}`;
+  await store.users.add(name, { write: [name] });
+  const { token } = await store.users.issue(name);
   await writeStrings(store, round);
   await writeCollections(store, 'inline/', round, 2);
   await writeCollections(store, 'paged/', round, round === 1 ? 140 : 2);
-  const name = `round${round}`;
-  await store.users.add(name, { write: [name] });
   return {
-    tokens: { ...previous?.tokens, [name]: (await store.users.issue(name)).token },
+    tokens: { ...previous?.tokens, [name]: token },
     idempotentWrites: { ...previous?.idempotentWrites, [name]: await incrementOnce(address, name) },
     ...(await readKeys(store)),
   };
@@ -138,13 +140,14 @@ async function writeFiles(): Promise<Manifest> {
   const { backup, points, sessionWrites } = await writeFlushedRounds();
   await using served = await openServed('running');
   const { store } = served;
+  const last = await writeRound(served, 3, backup);
   const { shards } = await store.cluster.split('x');
   sessionWrites.push(await writeInSession(served));
-  const last = await writeRound(served, 3, backup);
+  const keys = await readKeys(store);
   await store.put('expired', '', { ttlMs: 1_000 });
   cpSync('running', 'data', { recursive: true });
   const shardStarts = shards.map(({ start }) => latin1(start));
-  const data = { ...last, clusterId: store.clusterId, shardStarts, sessionWrites };
+  const data = { ...last, ...keys, clusterId: store.clusterId, shardStarts, sessionWrites };
   const errors = Object.fromEntries(Object.entries(ERRORS).map(([code, { wire }]) => [code, wire]));
   return { createdAtMs: Date.now(), errors, data, backup, points };
 }
