@@ -2,7 +2,11 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
+import { systemClock } from '../../ts/base/clock.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { Store } from '../../ts/index.js';
+import { AuditLog } from '../../ts/kv/auth/audit.js';
+import { rangeDeletionEvent } from '../../ts/kv/events/event.js';
 import { authNodeTest, createUserWithToken, FORBIDDEN, ROOT_TOKEN } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
@@ -25,6 +29,12 @@ authNodeTest('every interface records its deletions once, and only administrator
   const usersOf = async (type: string) => (await store.cluster.events({ type })).map(({ user }) => user);
   await eventually(async () => assert.deepEqual(await usersOf('range-deletion'), [undefined, 'bob', 'ada']));
   assert.deepEqual(await usersOf('flush'), ['eve', 'dan', 'cyd']);
+  const auditLines = node.logLines.filter(({ message, outcome }) => message === 'audit' && outcome === 'ok');
+  assert.deepEqual(
+    auditLines.map(({ user, action }) => `${user} ${action}`),
+    ['ada keys.deleteRange', 'bob keys.deleteRange', 'cyd redis.flushall', 'dan redis.flush', 'eve redis.flush'],
+  );
+  assert.doesNotMatch(JSON.stringify(auditLines), /secret/);
   assert.notDeepEqual(await usersOf('user'), []);
   const [first, second] = await store.cluster.events({ limit: 2 });
   assert.deepEqual(await store.cluster.events({ limit: 1, before: first?.id }), [second]);
@@ -41,6 +51,26 @@ authNodeTest('every interface records its deletions once, and only administrator
   }
   const reader = await node.client(await createUserWithToken(store, 'reader', { read: ['a'] }));
   await assert.rejects(reader.cluster.events(), FORBIDDEN);
+});
+
+test('the audit log limits and counts small range deletions, and keeps every large one', () => {
+  let nowMs = 0;
+  const lines: unknown[] = [];
+  const audit = new AuditLog(
+    { ...SILENT_LOGGER, info: (_, fields) => void lines.push(fields) },
+    { ...systemClock({ keepAlive: false }), now: () => nowMs },
+  );
+  const actor = { protocol: 'http', remote: '127.0.0.1' };
+  const record = (count: number | undefined) =>
+    audit.recordEvent(actor, rangeDeletionEvent(Buffer.from('a'), Buffer.from('b'), count));
+  for (let i = 0; i < 25; i++) record(99);
+  record(100);
+  nowMs += 1_000;
+  record(undefined);
+  assert.deepEqual(lines.slice(10), [
+    { action: 'keys.deleteRange', details: { deletedCount: 100 }, outcome: 'ok', ...actor },
+    { action: 'keys.deleteRange', details: {}, outcome: 'unknown', suppressed: 15, ...actor },
+  ]);
 });
 
 test('a restart after a kill is recorded, a clean one is not, and closing keeps the last events', () =>

@@ -1,8 +1,9 @@
-// The audit log: administrative actions and denied requests.
+// The audit log: administrative actions, range deletions and denied requests.
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
 import { auditEvent, type NewEvent, type RecordEvent } from '../events/event.js';
+import { LARGE_DELETION_KEYS } from '../events/event-buffer.js';
 
 export interface AuditActor {
   readonly user?: string;
@@ -21,22 +22,46 @@ export interface AuditAction {
   readonly details?: object;
 }
 
-/** Denials are rate-limited in the log, because unauthenticated clients can cause them. */
-const DENIALS_LOGGED_PER_SECOND_MAX = 10;
+const LIMITED_LINES_PER_SECOND_MAX = 10;
+
+/** Limits the rate of one kind of log line. */
+class LineLimiter {
+  readonly #clock: Clock;
+  #currentSecond = 0;
+  #linesThisSecond = 0;
+  #suppressedCount = 0;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Calls `log` unless the limit is reached. It receives the number of lines suppressed since the last one, if any. */
+  run(log: (suppressed: number | undefined) => void): void {
+    const second = Math.floor(this.#clock.now() / 1000);
+    this.#linesThisSecond = second === this.#currentSecond ? this.#linesThisSecond + 1 : 1;
+    this.#currentSecond = second;
+    if (this.#linesThisSecond > LIMITED_LINES_PER_SECOND_MAX) {
+      this.#suppressedCount++;
+      return;
+    }
+    log(this.#suppressedCount || undefined);
+    this.#suppressedCount = 0;
+  }
+}
 
 export class AuditLog {
   readonly #logger: Logger;
-  readonly #clock: Clock;
   readonly #record: RecordEvent | undefined;
-  #currentSecond = 0;
-  #denialsThisSecond = 0;
-  /** The denials that were not logged. The next logged denial reports their number. */
-  #suppressedCount = 0;
+  /** Denials are limited because unauthenticated clients can cause them. */
+  readonly #denials: LineLimiter;
+  /** Applications may delete small ranges as often as they write, which must not displace other audit lines. */
+  readonly #smallDeletions: LineLimiter;
 
   constructor(logger: Logger, clock: Clock, record?: RecordEvent) {
     this.#record = record;
     this.#logger = logger;
-    this.#clock = clock;
+    this.#denials = new LineLimiter(clock);
+    this.#smallDeletions = new LineLimiter(clock);
   }
 
   /** @param outcome - `ok`, an error code, or `unknown` if the action may or may not have taken effect. */
@@ -46,24 +71,30 @@ export class AuditLog {
     if (event !== undefined) this.recordEvent(actor, event);
   }
 
-  recordEvent({ user, protocol, remote }: AuditActor, event: NewEvent): void {
+  /** Adds an event to the event log. That log keeps only recent events, so a range deletion also gets an audit line. */
+  recordEvent(actor: AuditActor, event: NewEvent): void {
+    if (event.type === 'range-deletion') this.#logRangeDeletion(actor, event);
+    const { user, protocol, remote } = actor;
     const client = `${protocol} client${remote === undefined ? '' : ` ${remote}`}`;
     this.#record?.({ ...event, user, detail: event.detail === undefined ? client : `${event.detail}, ${client}` });
   }
 
+  /** The line omits the bounds of the range, because keys must not be logged. */
+  #logRangeDeletion(actor: AuditActor, { deletedCount, shard }: NewEvent): void {
+    const log = (suppressed?: number): void => {
+      const details = withoutUndefined({ deletedCount, shard });
+      const outcome = deletedCount === undefined ? 'unknown' : 'ok';
+      const fields = { action: 'keys.deleteRange', details, outcome, ...actor, suppressed };
+      this.#logger.info(AUDIT_MESSAGE, withoutUndefined(fields));
+    };
+    if ((deletedCount ?? 0) >= LARGE_DELETION_KEYS) log();
+    else this.#smallDeletions.run(log);
+  }
+
   logDenial(actor: AuditActor, { code, message }: EraftError): void {
-    const second = Math.floor(this.#clock.now() / 1000);
-    this.#denialsThisSecond = second === this.#currentSecond ? this.#denialsThisSecond + 1 : 1;
-    this.#currentSecond = second;
-    if (this.#denialsThisSecond > DENIALS_LOGGED_PER_SECOND_MAX) {
-      this.#suppressedCount++;
-      return;
-    }
-    this.#logger.warn(
-      'access denied',
-      withoutUndefined({ code, reason: message, ...actor, suppressed: this.#suppressedCount || undefined }),
+    this.#denials.run((suppressed) =>
+      this.#logger.warn('access denied', withoutUndefined({ code, reason: message, ...actor, suppressed })),
     );
-    this.#suppressedCount = 0;
   }
 }
 

@@ -12,7 +12,7 @@ const TEXT_LENGTH_MAX = 400;
  * A range deletion of at least this many keys shares the limit and the ring of `flush` events (FLUSHDB and FLUSHALL),
  * so that frequent small deletions cannot evict it.
  */
-const LARGE_DELETION_KEYS = 100;
+export const LARGE_DELETION_KEYS = 100;
 
 /** Holds and coalesces the events that a node has not sent yet. Each type has its own bound. */
 export class EventBuffer {

@@ -194,7 +194,10 @@ export class Session implements Subscriber {
     return this.#store.run(sequenced).then(
       (result) => {
         this.#trackReplicatingBytes(-bytes);
-        if (result.hasFlushed) caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+        if (result.hasFlushed) {
+          caller?.beginAudit({ action: 'redis.flush' })('ok');
+          caller?.recordEvent(flushEvent(/* isConfirmed */ true));
+        }
         return onResult(result);
       },
       (error) => {
