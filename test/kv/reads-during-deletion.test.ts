@@ -5,6 +5,7 @@ import { test } from 'node:test';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../../ts/kv/revision-probe.js';
 import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES, META_GROUP } from '../../ts/proto/frame.js';
+import { encodeEventsWrite } from '../../ts/proto/system-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
 import { pauseApply, replicaOn } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
@@ -43,6 +44,16 @@ test('a read outside a range that is being deleted does not wait, even behind a 
   assert.equal(inside(), 'waiting');
   finishDeletion();
   assert.deepEqual(inside(), ['old', undefined]);
+});
+
+test('a read does not wait for a write to the event log, such as the event of an earlier deletion', async () => {
+  await using sim = await Simulation.start({ seed: 12 });
+  const { leader, send, finishDeletion } = startDeletion(sim);
+  const frame = encodeEventsWrite('1'.padStart(24, '0'), 'c{"timeMs":1,"type":"crash","message":""}');
+  sim.kvNode(leader).service.handle(frame, { alive: true, isInternal: true, reply: () => undefined });
+  sim.run(300);
+  assert.deepEqual(send(readFrame(['a']))(), ['old']);
+  finishDeletion();
 });
 
 test('a read waits for a write of its key that follows the deletion', async () => {

@@ -15,7 +15,7 @@ const RANGES_MAX = 64;
 const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
   ...[COMMAND.put, COMMAND.append, COMMAND.delete, COMMAND.increment, COMMAND.touch],
   ...[COMMAND.transact, COMMAND.revisionIs, COMMAND.valueIs, COMMAND.exists, COMMAND.absent, COMMAND.countIs],
-  ...[COMMAND.expire, COMMAND.reclaimPages, COMMAND.register, COMMAND.retainChanges],
+  ...[COMMAND.expire, COMMAND.reclaimPages, COMMAND.register, COMMAND.retainChanges, COMMAND.events],
 ]);
 
 /**
