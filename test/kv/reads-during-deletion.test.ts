@@ -67,6 +67,18 @@ test('a read waits for a write of its key that follows the deletion', async () =
   assert.deepEqual(read(), ['new']);
 });
 
+test('lock commands that follow the deletion delay only the reads of their key', async () => {
+  await using sim = await Simulation.start({ seed: 13 });
+  const { send, finishDeletion } = startDeletion(sim);
+  const requestId = Buffer.alloc(16, 1);
+  send(encodeSingleCommand(META_GROUP, COMMAND.lock, 'l', { value: requestId, number: 60_000 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.renew, 'l', { value: requestId, number: 60_000 }));
+  send(encodeSingleCommand(META_GROUP, COMMAND.unlock, 'l', { value: requestId, number: 0 }));
+  assert.equal(send(readFrame(['l']))(), 'waiting');
+  assert.deepEqual(send(readFrame(['a']))(), ['old']);
+  finishDeletion();
+});
+
 test('a read waits for a command that changes keys which it does not name', async () => {
   await using sim = await Simulation.start({ seed: 3 });
   const { send, finishDeletion } = startDeletion(sim);

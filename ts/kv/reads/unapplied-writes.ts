@@ -14,6 +14,7 @@ const RANGES_MAX = 64;
 /** The commands and conditions that affect no key other than the one that they name, if any. */
 const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
   ...[COMMAND.put, COMMAND.append, COMMAND.delete, COMMAND.increment, COMMAND.touch],
+  ...[COMMAND.lock, COMMAND.renew, COMMAND.unlock],
   ...[COMMAND.transact, COMMAND.revisionIs, COMMAND.valueIs, COMMAND.exists, COMMAND.absent, COMMAND.countIs],
   ...[COMMAND.expire, COMMAND.reclaimPages, COMMAND.register, COMMAND.retainChanges, COMMAND.events],
 ]);
