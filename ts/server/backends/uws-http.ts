@@ -4,6 +4,7 @@
 import { STATUS_CODES } from 'node:http';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { BodyCollector } from './body.js';
+import { sendLastResponse, shouldEndConnection } from './uws-keep-alive.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
 export class UwsBackendRequest implements BackendRequest {
@@ -57,7 +58,7 @@ export class UwsBackendRequest implements BackendRequest {
 }
 
 /**
- * The most that is passed to `write` or `end`, which buffer what the socket does not accept. With the headers, it fits
+ * The most that is passed to `write`, which buffers what the socket does not accept. With the headers, it fits
  * in the library's cork buffer of 16 KiB. A larger write flushes that buffer, and is lost if the socket is full.
  */
 const SINGLE_WRITE_BYTES_MAX = 14 * 1024;
@@ -113,8 +114,17 @@ export class UwsBackendResponse implements BackendResponse {
     this.#isHandlerDone = true;
     const closeConnection = headers.Connection === 'close' || (status === 503 && this.closesIfUnavailable);
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
-    if (!this.#isHeadRequest && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
+    if (!this.#isHeadRequest && !closeConnection && bytes.length > 0) {
       this.#sendWithBackpressure(status, headers, bytes);
+      return;
+    }
+    const hasBody = !this.#isHeadRequest && bytes.length > 0;
+    // Only the text of an error tolerates an added line break.
+    if ((!hasBody || status >= 400) && shouldEndConnection()) {
+      this.started = true;
+      const text = hasBody ? Buffer.from(bytes).toString() : bytes.length;
+      sendLastResponse(this.#native, statusLine(status), headers, text);
+      setImmediate(() => this.destroy());
       return;
     }
     this.#native.cork(() => {
@@ -128,6 +138,7 @@ export class UwsBackendResponse implements BackendResponse {
     this.#finish();
   }
 
+  /** Until the socket has accepted the body, the library closes the connection if another request arrives. */
   #sendWithBackpressure(status: number, headers: ResponseHeaders, body: Uint8Array): void {
     let sent = 0;
     // Returns false if the socket did not accept all remaining bytes. uWebSockets.js then calls `onWritable` again.
@@ -142,12 +153,13 @@ export class UwsBackendResponse implements BackendResponse {
         if (!accepted) return false;
       }
     };
-    this.#native.onWritable(() => writeMore());
     this.#native.cork(() => {
       this.#writeHead(status, headers);
       writeMore();
     });
-    if (!this.#isNativeReleased) this.#startRetryTimer(() => this.#native.cork(writeMore));
+    if (this.#isNativeReleased) return;
+    this.#native.onWritable(() => writeMore());
+    this.#startRetryTimer(() => this.#native.cork(writeMore));
   }
 
   start(status: number, headers: ResponseHeaders): void {
@@ -259,6 +271,6 @@ export class UwsBackendResponse implements BackendResponse {
   }
 }
 
-export function statusLine(status: number): string {
+function statusLine(status: number): string {
   return `${status} ${STATUS_CODES[status] ?? 'Unknown'}`;
 }

@@ -10,6 +10,7 @@
 // - The last of two different Content-Length headers wins, so such requests are rejected here.
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
+// - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see also uws-keep-alive.ts.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';
@@ -17,7 +18,7 @@ import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js'
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
 import { TlsSendScheduler, UwsConnection } from './uws-connection.js';
-import { statusLine, UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
+import { UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
 import { LISTEN_EXCLUSIVELY, type Uws, type UwsApp, type UwsRequest, type UwsResponse } from './uws-loader.js';
 
 /**
@@ -206,11 +207,8 @@ export class UwsBackend implements HttpBackend {
       header: (name) => request.getHeader(name),
     });
     if (rejection !== undefined) {
-      response.onAborted(() => undefined);
-      response
-        .writeStatus(statusLine(rejection.status))
-        .writeHeader('Content-Type', 'text/plain')
-        .end(rejection.body, /* closeConnection */ true);
+      const refusal = new UwsBackendResponse(response, /* headOnly */ false, this.#limits.httpIdleMs);
+      refusal.send(rejection.status, { 'Content-Type': 'text/plain', Connection: 'close' }, rejection.body);
       return;
     }
     const authorization = request.getHeader('authorization');
