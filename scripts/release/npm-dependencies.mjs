@@ -16,7 +16,9 @@ export function withDependencies(names) {
     if (found.has(dir)) return;
     const manifest = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'));
     found.set(dir, { ...manifest, dir });
-    for (const dependency of Object.keys(manifest.dependencies ?? {})) visit(dependency, dir);
+    const { dependencies = {}, peerDependencies = {}, peerDependenciesMeta = {} } = manifest;
+    const requiredPeers = Object.keys(peerDependencies).filter((peer) => !peerDependenciesMeta[peer]?.optional);
+    for (const dependency of [...Object.keys(dependencies), ...requiredPeers]) visit(dependency, dir);
   };
   for (const name of names) visit(name, ROOT);
   return [...found.values()];
