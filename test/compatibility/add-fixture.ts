@@ -171,7 +171,7 @@ async function writeArchive(): Promise<void> {
     // RocksDB's diagnostic logs and the lock file describe the machine.
     const flags = '--exclude=LOG* --exclude=LOCK --sort=name --mtime=2000-01-01 --owner=0 --group=0 --numeric-owner';
     execFileSync('tar', [...flags.split(' '), '-I', 'gzip -9', '-cf', ARCHIVE, ...(await readdir('.'))]);
-    console.log(`wrote ${ARCHIVE}`);
+    process.stdout.write(`wrote ${ARCHIVE}\n`);
   } finally {
     await rm(WORK_DIR, { recursive: true });
   }

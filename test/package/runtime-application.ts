@@ -108,4 +108,5 @@ function errorCodeOf(opening: Promise<{ close(): Promise<void> }>): Promise<unkn
 }
 
 const [scenario, input = '{}'] = process.argv.slice(2);
-console.log(JSON.stringify(await SCENARIOS[scenario as Scenario](JSON.parse(input))));
+const result = await SCENARIOS[scenario as Scenario](JSON.parse(input));
+process.stdout.write(`${JSON.stringify(result)}\n`);

@@ -85,11 +85,12 @@ export class UwsBackend implements HttpBackend {
     const app = this.#tls?.createApp() ?? uws.App();
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
-    // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
-    app.filter((response, change) => {
+    const onSocketChange = (response: UwsResponse, change: number): void => {
       this.#countSockets(appStats, change);
       if (change > 0 && this.socketCount > limits.socketsMax) response.close();
-    });
+    };
+    // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
+    app.filter(onSocketChange);
     app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: limits.bufferedBytesMax,
