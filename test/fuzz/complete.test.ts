@@ -42,6 +42,7 @@ const EXEMPT = Object.values({
     'ts/server/redis/store.ts',
     'native/core/src/store/db/database.rs',
     'native/core/src/store/db/orphans.rs',
+    'native/core/src/store/apply/halted_runs.rs',
     'native/core/src/store/apply/scripts.rs',
   ],
   'the input is JSON or TOML for a CLI command, which exits with an error message': ['ts/cli/'],
@@ -129,8 +130,9 @@ test('decoder names are unique, and every corpus line names an existing decoder'
 });
 
 test('docs/internals/testing.md lists exactly the existing targets', () => {
+  const [section = ''] = /^## Fuzzing.*?^## /ms.exec(readText('docs/internals/testing.md')) ?? [];
   assert.deepEqual(
-    capturesIn(readText('docs/internals/testing.md'), /^\| `([\w-]+)` \|/gm).sort(),
+    capturesIn(section, /^\| `([\w-]+)` \|/gm).sort(),
     [...Object.keys(TARGETS), ...RUST_TARGETS].sort(),
   );
 });

@@ -34,7 +34,7 @@ import { decodeMembersReply } from '../../../ts/proto/members.js';
 import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
-import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
+import { decodeQueryCost, decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, type ShardMap, shardIndexOf } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
 import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
@@ -181,7 +181,7 @@ export const RESPONSES: Target = {
         entries: [KEY_A, KEY_M].map((key) => ({ ...ENTRY, key })),
       }),
     ],
-    decode: (body) => readEntries(decodeScanPage(body).entries),
+    decode: (body) => [readEntries(decodeScanPage(body).entries), decodeQueryCost(body)],
   },
   'change-page': {
     samples: [buildChangePage()],
