@@ -54,7 +54,7 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: assertHasScript,
   },
   {
-    pattern: /^npm (?:run )?(fix|test:rust|test:integration|test:mutants|test(?= -- ))(?: -- .*)?$/,
+    pattern: /^npm (?:run )?(fix|test:add-fixture|test:rust|test:integration|test:mutants|test(?= -- ))(?: -- .*)?$/,
     reason: 'it changes the source or runs other tests',
     check: assertHasScript,
   },
