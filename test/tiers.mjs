@@ -110,7 +110,7 @@ const REQUIREMENTS = {
   'console/cluster': ['Chromium'],
   'console/store': ['Chromium'],
   'package/server': ['Linux', 'git'],
-  'package/runtimes': ['eraft-node20', 'eraft-node22', 'eraft-node24', 'eraft-bun', 'eraft-deno', 'openssl'],
+  'package/runtimes': ['eraft-node20', 'eraft-node22', 'eraft-node24', 'eraft-bun', 'eraft-deno', 'openssl', 'gcc'],
   'redis/python-queues': ['eraft-python'],
   'redis/differential': ['redis-server'],
   'redis/packages': ['redis-cli'],

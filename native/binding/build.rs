@@ -1,8 +1,8 @@
 //! Sets the linker flags of the Node addon. They include `-z nodelete`, so that an exiting worker
 //! thread never unloads the library.
 
-/// The libc calls that src/errno_shim.rs intercepts.
-const WRAPPED_CALLS: [&str; 7] = [
+/// The libc calls that src/errno_shim.rs and src/static_destructors.rs intercept.
+const WRAPPED_CALLS: [&str; 8] = [
     "open",
     "write",
     "pwrite",
@@ -10,6 +10,7 @@ const WRAPPED_CALLS: [&str; 7] = [
     "rename",
     "fsync",
     "fdatasync",
+    "__cxa_atexit",
 ];
 
 fn main() {

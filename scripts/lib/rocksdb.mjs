@@ -73,6 +73,7 @@ function flags({ os, arch }, { rocksdb, lz4, zstd }) {
     '-fPIC',
     '-std=c++20',
     ...(arch === 'x64' ? ['-msse2'] : []),
+    ...(os === 'darwin' ? ['-fno-c++-static-destructors'] : []), // see static_destructors.rs
     '-w',
     '-include',
     'cstdint',

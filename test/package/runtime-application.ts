@@ -1,6 +1,6 @@
 // An application that runtimes.test.ts copies into a project and runs on each runtime. It therefore imports only the
-// installed package. Its arguments are the name of a scenario and the scenario's input as JSON. It never calls
-// `process.exit`, so a handle that is left open makes it hang.
+// installed package. Its arguments are the name of a scenario and the scenario's input as JSON. Only one
+// scenario calls `process.exit`, so a handle that is left open makes the others hang.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
@@ -64,6 +64,14 @@ const SCENARIOS = {
     const other = await Store.open({ dir: 'data', shared: true, thread: 'caller', timeoutMs });
     await writeFile('backup.snap', owner.backup());
     return await other.as('utf8', 'utf8').get('count');
+  },
+
+  async exitWhileClosing() {
+    const store = await Store.open({ dir: 'closing', thread: 'worker', timeoutMs });
+    await store.put('large', LARGE_VALUE);
+    void store.close();
+    setTimeout(() => process.exit(0), 3); // lets the worker start its flush
+    return null;
   },
 
   async cluster({ addresses = [], nodeTls, clientTls }: ScenarioInput) {

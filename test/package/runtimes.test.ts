@@ -211,4 +211,13 @@ describe('the packed package', { concurrency: 2 }, () => {
       }
     });
   }
+
+  test('on Deno, a worker that closes its store during the exit does not crash the process', async () => {
+    // This library delays the end of the process after its static C++ objects would have been destroyed.
+    const source = '#include <unistd.h>\n__attribute__((destructor)) static void delay(void) { usleep(400000); }';
+    await writeFile(join(projectDir, 'slow-exit.c'), source);
+    await run('gcc', ['-shared', '-fPIC', '-o', 'slow-exit.so', 'slow-exit.c'], { cwd: projectDir });
+    const runtime = new Runtime('.', ['env', 'LD_PRELOAD=./slow-exit.so', ...COMMANDS.Deno]);
+    await runtime.scenario('exitWhileClosing');
+  });
 });

@@ -17,4 +17,6 @@ mod engine;
 mod errno_shim;
 mod objects;
 mod options;
+#[cfg(target_os = "linux")]
+mod static_destructors;
 mod tasks;
