@@ -26,6 +26,7 @@ test(
       makeNextVersion(join(tempDir, 'next'));
       const nextExecutable = join(tempDir, 'next/build/ts/cli/main.js');
       const cluster = await ProcessCluster.start();
+      const load = new AppendWorkload([await cluster.client(), await cluster.client()]);
       try {
         const observer = await cluster.client();
         const endpoints = ['--endpoints', cluster.endpoints.join(',')];
@@ -49,7 +50,6 @@ test(
         const restore = (backup: string) =>
           eraft(['restore', join(tempDir, backup), '--data-dir', join(tempDir, `${backup}-restored`)]);
         const leader = await cluster.leader();
-        const load = new AppendWorkload([await cluster.client(), await cluster.client()]);
         // Eight concurrent writers.
         load.start(8);
         await load.waitForWrites(50);
@@ -73,7 +73,7 @@ test(
             .trimEnd()
             .split('\n')
             .slice(2 + cluster.ids.length)
-            .filter((line) => !line.startsWith('consistency:'));
+            .filter((line) => !/^(consistency|web server):/.test(line));
         const [pendingUpgradeWarning = ''] = await statusWarnings();
         assertMentions(pendingUpgradeWarning, VERSION);
         // The warning names the next feature level, and the node that still runs the old version.
@@ -113,7 +113,7 @@ test(
         for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-3_000)}\n`);
         throw error;
       } finally {
-        await cluster.stop();
+        await load.stop().finally(() => cluster.stop());
         rmSync(join(tempDir, 'next'), { recursive: true });
       }
     }),
