@@ -14,7 +14,10 @@ dist_tag=latest
 is_prerelease=false
 if [[ $version == *-* ]]; then dist_tag=next is_prerelease=true; fi
 # A fix for an older version must not replace the newest one as the default.
-newest=$(npm view eraft version 2>/dev/null || true)
+if ! newest=$(npm view eraft version --loglevel=error 2>&1); then
+  [[ $newest == *E404* ]] || { echo "$newest" >&2 && exit 1; }
+  newest=
+fi
 if [ "$dist_tag" = latest ] && ! printf '%s\n' "${newest%%-*}" "$version" | sort --version-sort --check=quiet; then
   dist_tag=maintenance
 fi
@@ -32,8 +35,11 @@ for file in eraft-{linux,darwin}-*.tgz "eraft-$version.tgz"; do
 done
 
 sha256sum eraft-* >SHA256SUMS
+flags=(--prerelease="$is_prerelease")
+[ "$dist_tag" = latest ] || flags+=(--latest=false)
 if gh release view "$tag" >/dev/null 2>&1; then
   gh release upload "$tag" --clobber eraft-* SHA256SUMS
+  gh release edit "$tag" --draft=false "${flags[@]}"
 else
-  gh release create "$tag" --verify-tag --generate-notes --prerelease="$is_prerelease" eraft-* SHA256SUMS
+  gh release create "$tag" --verify-tag --generate-notes "${flags[@]}" eraft-* SHA256SUMS
 fi
