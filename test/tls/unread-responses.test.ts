@@ -23,7 +23,10 @@ const handlers: Partial<BackendHandlers> = {
     requestCount++;
     if (path === '/fill') response.send(200, { Connection: 'close' }, Buffer.alloc(16_000_000));
     else if (path === '/close') response.send(400, { Connection: 'close' }, 'no');
-    else response.send(200, {}, path === '/empty' ? '' : BODY);
+    else if (path === '/stream') {
+      response.start(200, {});
+      response.end();
+    } else response.send(200, {}, path === '/empty' ? '' : BODY);
   },
   checkUpgrade: () => {
     requestCount++;
@@ -39,7 +42,14 @@ function backendTest(name: string, runClient: (port: number) => Promise<void>): 
   });
 }
 
-for (const target of ['GET /', 'HEAD /', 'GET /empty', 'GET /close', `GET ${BACKEND_OPTIONS.webSocketPath}`])
+for (const target of [
+  'GET /',
+  'HEAD /',
+  'HEAD /stream',
+  'GET /empty',
+  'GET /close',
+  `GET ${BACKEND_OPTIONS.webSocketPath}`,
+])
   backendTest(`a client that repeats ${target} without reading is disconnected`, async (port) => {
     const socket = connect({ host, port, ca }).on('error', () => undefined);
     await once(socket, 'secureConnect');
@@ -57,6 +67,7 @@ backendTest('the response that ends a connection is complete', async (port) => {
   try {
     for (const [method, path, ...expected] of [
       ['HEAD', '/', 200, '12000', ''],
+      ['HEAD', '/stream', 200, undefined, ''],
       ['GET', '/empty', 200, '0', ''],
       ['GET', '/close', 400, '4', 'no\r\n'],
     ] as const) {

@@ -121,10 +121,7 @@ export class UwsBackendResponse implements BackendResponse {
     const hasBody = !this.#isHeadRequest && bytes.length > 0;
     // Only the text of an error tolerates an added line break.
     if ((!hasBody || status >= 400) && shouldEndConnection()) {
-      this.started = true;
-      const text = hasBody ? Buffer.from(bytes).toString() : bytes.length;
-      sendLastResponse(this.#native, statusLine(status), headers, text);
-      setImmediate(() => this.destroy());
+      this.#sendLast(status, headers, hasBody ? Buffer.from(bytes).toString() : bytes.length);
       return;
     }
     this.#native.cork(() => {
@@ -136,6 +133,13 @@ export class UwsBackendResponse implements BackendResponse {
       else this.#native.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
     });
     this.#finish();
+  }
+
+  #sendLast(status: number, headers: ResponseHeaders, text?: string | number): void {
+    this.started = true;
+    this.#isHandlerDone = true;
+    sendLastResponse(this.#native, statusLine(status), headers, text);
+    setImmediate(() => this.destroy());
   }
 
   /** Until the socket has accepted the body, the library closes the connection if another request arrives. */
@@ -164,6 +168,10 @@ export class UwsBackendResponse implements BackendResponse {
 
   start(status: number, headers: ResponseHeaders): void {
     if (this.#isUnwritable) return;
+    if (this.#isHeadRequest && shouldEndConnection()) {
+      this.#sendLast(status, headers);
+      return;
+    }
     this.#native.onWritable(() => {
       this.#lastProgressAt = performance.now();
       // Wait until this callback has returned. If the handler wrote more data inside it, uWebSockets.js might never

@@ -18,17 +18,21 @@ export function shouldEndConnection(): boolean {
  * Sends a complete response that announces the end of the connection. The library considers it unfinished, and so
  * accepts no further request. The caller must close the connection in a later event-loop turn.
  *
- * @param text - The body, to which a line break is added, or only the length to report.
+ * @param text - The body, to which a line break is added, or only the length to report, if that is known.
  */
 export function sendLastResponse(
   native: UwsResponse,
   status: string,
   headers: ResponseHeaders,
-  text: string | number,
+  text: string | number | undefined,
 ): void {
-  const length = typeof text === 'number' ? text : Buffer.byteLength(`${text}\r\n`);
-  const fields = Object.entries({ ...headers, Connection: 'close', 'Content-Length': length });
-  const lines = [status, ...fields.map((field) => field.join(': ')), '', ...(typeof text === 'number' ? [] : [text])];
+  const length = typeof text === 'string' ? Buffer.byteLength(`${text}\r\n`) : text;
+  const fields = Object.entries({
+    ...headers,
+    Connection: 'close',
+    ...(length !== undefined && { 'Content-Length': length }),
+  });
+  const lines = [status, ...fields.map((field) => field.join(': ')), '', ...(typeof text === 'string' ? [text] : [])];
   // `writeStatus` adds the protocol's name and the last line break.
   native.cork(() => native.writeStatus(lines.join('\r\n')));
 }
