@@ -19,12 +19,13 @@ const BODY = 'x'.repeat(12_000);
 const UPGRADE = `Upgrade: websocket\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n`;
 let requestCount = 0;
 const handlers: Partial<BackendHandlers> = {
-  onRequest: ({ path }, response) => {
+  onRequest: ({ method, path }, response) => {
     requestCount++;
     if (path === '/fill') response.send(200, { Connection: 'close' }, Buffer.alloc(16_000_000));
     else if (path === '/close') response.send(400, { Connection: 'close' }, 'no');
     else if (path === '/stream') {
       response.start(200, {});
+      if (method === 'GET') response.write(BODY);
       response.end();
     } else response.send(200, {}, path === '/empty' ? '' : BODY);
   },
@@ -45,6 +46,7 @@ function backendTest(name: string, runClient: (port: number) => Promise<void>): 
 for (const target of [
   'GET /',
   'HEAD /',
+  'GET /stream',
   'HEAD /stream',
   'GET /empty',
   'GET /close',

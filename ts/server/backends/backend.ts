@@ -75,7 +75,7 @@ export interface BackendResponse {
   onAborted: (() => void) | undefined;
   /** Sends a complete response. The body is omitted for a HEAD request. */
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void;
-  /** Begins a streamed response. */
+  /** Begins a streamed response. Except for a HEAD request, data must follow: an empty body goes through `send`. */
   start(status: number, headers: ResponseHeaders): void;
   /**
    * Writes a chunk. Returns false if it was buffered, in which case the caller should await `drained()` before writing

@@ -85,6 +85,7 @@ export class UwsBackendResponse implements BackendResponse {
   #isHandlerDone = false;
   /** True once the native response has ended or was aborted. It must not be called after that. */
   #isNativeReleased = false;
+  #isFirstWrite = true;
   /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
   #abortBodyRead: (() => void) | undefined;
   #resolveDrained: (() => void) | undefined;
@@ -190,6 +191,13 @@ export class UwsBackendResponse implements BackendResponse {
       this.#native.cork(() => {
         canWriteMore = this.#native.write(bytes.subarray(start, start + SINGLE_WRITE_BYTES_MAX));
       });
+      // The first piece fits in the cork buffer, so it is held back only if the client has not read an earlier
+      // response. Such a client could otherwise make the library buffer one stream after another.
+      if (this.#isFirstWrite && !canWriteMore) {
+        this.destroy();
+        return true;
+      }
+      this.#isFirstWrite = false;
     }
     // While the buffer is full, resolve `drained()` periodically anyway, so that the handler writes again. Only a write
     // resets the 10 s timeout of uWebSockets.js, and its result shows whether the buffer has really drained.

@@ -35,7 +35,7 @@ export async function scan(exchange: Exchange, kv: KeyValue): Promise<HttpRespon
   exchange.rejectIfBusyAndLeaderless(options.gte ?? options.gt ?? options.prefix ?? '');
   try {
     for await (const page of kv.scan(options).pages()) {
-      if (!response.started) response.start(200, HEADERS);
+      if (page.length > 0 && !response.started) response.start(200, HEADERS);
       let lines = '';
       for (const entry of page) {
         lines += `${JSON.stringify(scannedEntry(entry, options))}\n`;
