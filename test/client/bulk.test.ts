@@ -119,6 +119,28 @@ test('the time that the client spends on the writes of a shard that has split do
   assert.equal(put.state, 'rejected');
 });
 
+test('slow rerouting postpones the timeout of another call only by its own duration', async (t) => {
+  const { kv, model, transport, clock } = await slowCluster();
+  transport.actionFor = () => 'hold';
+  const unanswered = track(kv.put('a', ''));
+  await clock.advance(4_000);
+  transport.actionFor = (frame) => (readFrameHeader(frame).kind === FRAME.shards ? 'hold' : 'respond');
+  model.split('t');
+  const now = clock.now.bind(clock);
+  const slowPass = t.mock.method(DependencyQueue.prototype, 'recordWaiting', () => {
+    clock.now = () => now() + 500;
+  });
+  track(kv.put('z', ''));
+  await clock.runUntilIdle();
+  slowPass.mock.restore();
+  clock.now = now;
+  transport.actionFor = () => 'hold';
+  await clock.advance(1_400);
+  assert.equal(unanswered.state, 'pending');
+  await clock.advance(200);
+  assert.equal(unanswered.state, 'rejected');
+});
+
 test('close() waits for a queue that advances, unless it is given a timeout', async () => {
   for (const [options, state] of [
     [undefined, 'fulfilled'],

@@ -6,7 +6,7 @@ import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import type { Channel, ChannelListener } from './channel.js';
 import { NEVER } from './queue-progress.js';
 
-/** If queuing or rerouting calls blocks the event loop for this long, their timeouts restart afterwards. */
+/** If queuing or rerouting calls blocks the event loop for this long, that time does not count against timeouts. */
 const BLOCKED_MS_MIN = 250;
 
 /** Runs callbacks at the end of a turn, so that all calls made during the turn are sent together. */
@@ -265,15 +265,18 @@ export class PendingCalls {
 
   /**
    * Runs `reroute`, which moves calls between queues and returns whether it moved any. That takes seconds for a million
-   * calls, during which no queue can advance, so the timeouts restart if it took long.
+   * calls, during which no queue can advance, so that time is added to the deadlines if it was long.
    */
-  restartAfterLongReroute(reroute: () => boolean): void {
+  excludeRerouteTime(reroute: () => boolean): void {
     const startedAt = this.#clock.now();
     if (!reroute()) return;
     const now = this.#clock.now();
     if (now - startedAt < BLOCKED_MS_MIN) return;
-    for (let call = this.#first; call !== undefined; call = call.next)
-      if (call.queueTimeoutMs !== undefined) call.deadline = Math.max(call.deadline, now + call.queueTimeoutMs);
+    for (let call = this.#first; call !== undefined; call = call.next) {
+      if (call.queueTimeoutMs === undefined) continue;
+      call.extendDeadline();
+      call.deadline = Math.min(call.deadline + (now - startedAt), now + call.queueTimeoutMs);
+    }
   }
 
   /** Calls `callback` once, as soon as no call is pending, which may be immediately. Replaces an earlier callback. */

@@ -47,7 +47,7 @@ export class ReadRouter {
 
   /** Reroutes the reads whose stale route has been replaced, and sends the queued ones. Called at the end of a turn. */
   flush(): void {
-    if (this.#backlog.misrouted.size > 0) this.#pending.restartAfterLongReroute(() => this.#rerouteMisrouted());
+    if (this.#backlog.misrouted.size > 0) this.#pending.excludeRerouteTime(() => this.#rerouteMisrouted());
     this.#crossShard.flush();
     this.#pipelines.flush();
   }

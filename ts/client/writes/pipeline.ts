@@ -294,7 +294,7 @@ export class WritePipeline extends Pipeline {
   #returnMisrouted(shard: Shard, takeWrites: () => readonly UnbatchedWrite[]): void {
     this.recordAnswer(this.turn.now());
     this.#dependencies.addSplitBarrier(this);
-    this.#pending.restartAfterLongReroute(() => {
+    this.#pending.excludeRerouteTime(() => {
       const writes = takeWrites();
       this.#dependencies.addReturned(writes);
       return writes.length > 0;

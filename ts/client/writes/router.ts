@@ -116,7 +116,7 @@ export class WriteRouter {
     const { waitingCount, isOutdated } = this.#dependencies;
     if (waitingCount === 0) this.#dependencies.release(this.#tryRouteWaiting);
     else
-      this.#pending.restartAfterLongReroute(() => {
+      this.#pending.excludeRerouteTime(() => {
         this.#dependencies.release(this.#tryRouteWaiting);
         // The pass that follows the return of writes is part of their rerouting, even if all of them must still wait.
         return isOutdated || this.#dependencies.waitingCount < waitingCount;
