@@ -128,11 +128,16 @@ test('an operation that still hangs long after it was aborted prevents further o
   const time = new VirtualTime();
   const target = new MemoryTarget();
   t.mock.method(target, 'delete', () => new Promise(() => undefined));
-  const guarded = new GuardedTarget(target, new ProcessClock(time));
+  const clock = new ProcessClock(time);
+  const cancel = t.mock.fn();
+  t.mock.method(clock, 'after', () => ({ cancel }), { times: 1 });
+  const guarded = new GuardedTarget(target, clock);
   const controller = new AbortController();
   const aborted = assert.rejects(guarded.delete('a', controller.signal));
   controller.abort();
   await aborted;
+  assert.equal(cancel.mock.callCount(), 1, 'a remaining timer would delay the exit of the process');
+  clock.after(60_000, () => undefined);
   while (time.step());
   await assert.rejects(guarded.put('b', []), { code: 'ERAFT_IO' });
 });

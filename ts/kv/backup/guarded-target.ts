@@ -18,10 +18,10 @@ export class GuardedTarget implements BackupTarget {
   readonly #target: BackupTarget;
   readonly #clock: Clock;
   /**
-   * The operations that timed out and have not returned. No other starts meanwhile, because on a hung file system each
-   * would block another thread of the process's small pool.
+   * The deadlines of the operations that timed out or were aborted, and have not returned. No other starts while one is
+   * past its deadline, because on a hung file system each would block another thread of the process's small pool.
    */
-  readonly #hung = new Set<Promise<unknown>>();
+  readonly #abandoned = new Map<Promise<unknown>, number>();
 
   constructor(target: BackupTarget, clock: Clock) {
     this.location = target.location;
@@ -90,29 +90,29 @@ export class GuardedTarget implements BackupTarget {
   ): Promise<T> {
     return new Promise((resolve, reject) => {
       throwIfAborted(signal);
-      if (this.#hung.size > 0) throw this.#stalledError();
+      const startedAt = this.#clock.now();
+      if (Math.min(...this.#abandoned.values()) <= startedAt) throw this.#stalledError();
       const operation = start(controller.signal);
-      // The timer outlasts an abort, because the aborted operation may still hang.
+      const deadline = (): number => Math.max(startedAt + STALL_MS, extendedDeadline());
       const abandon = (error: unknown): void => {
+        this.#abandoned.set(operation, deadline());
+        timer.cancel();
         signal?.removeEventListener('abort', onAbort);
         reject(error);
         controller.abort();
       };
       const onAbort = (): void => abandon(signal?.reason);
       const onTimer = (): void => {
-        const remainingMs = Math.ceil(extendedDeadline() - this.#clock.now());
+        const remainingMs = Math.ceil(deadline() - this.#clock.now());
         if (remainingMs > 0) timer = this.#clock.after(remainingMs, onTimer);
-        else {
-          this.#hung.add(operation);
-          abandon(this.#stalledError());
-        }
+        else abandon(this.#stalledError());
       };
       let timer = this.#clock.after(STALL_MS, onTimer);
       signal?.addEventListener('abort', onAbort);
       void operation.then(resolve, reject).finally(() => {
         timer.cancel();
         signal?.removeEventListener('abort', onAbort);
-        this.#hung.delete(operation);
+        this.#abandoned.delete(operation);
       });
     });
   }
