@@ -20,7 +20,8 @@ EXPOSE 2460 2470
 
 # Tries HTTPS, then HTTP. The certificate is not verified: the request stays in the container and carries no secret.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/opt/eraft/lib/node", "-e", "\
-  const target = { host: '127.0.0.1', port: 2460, path: '/health', rejectUnauthorized: false }; \
+  const [, host, port] = process.env.ERAFT_LISTEN.replace(/[\\[\\]]/g, '').match(/^(.*):(.+)$/); \
+  const target = { host, port, path: '/health', rejectUnauthorized: false }; \
   const exit = (response) => process.exit(response.statusCode === 200 ? 0 : 1); \
   require('https').get(target, exit).on('error', () => require('http').get(target, exit));"]
 
