@@ -275,7 +275,8 @@ export class PendingCalls {
     for (let call = this.#first; call !== undefined; call = call.next) {
       if (call.queueTimeoutMs === undefined) continue;
       call.extendDeadline();
-      call.deadline = Math.min(call.deadline + (now - startedAt), now + call.queueTimeoutMs);
+      const extended = Math.min(call.deadline + (now - startedAt), now + call.queueTimeoutMs);
+      call.deadline = Math.max(call.deadline, extended);
     }
   }
 
