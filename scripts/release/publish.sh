@@ -14,10 +14,9 @@ dist_tag=latest
 is_prerelease=false
 if [[ $version == *-* ]]; then dist_tag=next is_prerelease=true; fi
 # A fix for an older version must not replace the newest one as the default.
-if ! newest=$(npm view eraft version --loglevel=error 2>&1); then
-  [[ $newest == *E404* ]] || { echo "$newest" >&2 && exit 1; }
-  newest=
-fi
+errors=$(mktemp)
+newest=$(npm view eraft version 2>"$errors") || grep -q E404 "$errors" || { cat "$errors" >&2 && exit 1; }
+rm "$errors"
 if [ "$dist_tag" = latest ] && ! printf '%s\n' "${newest%%-*}" "$version" | sort --version-sort --check=quiet; then
   dist_tag=maintenance
 fi
