@@ -89,7 +89,7 @@ async function startNode(workspace: Workspace, backend: BackendKind, security: S
   return cluster;
 }
 
-/** Returns the token of an ordinary user, because the keys of an administrator's requests are not checked. */
+/** Adds an ordinary user and returns its token. An administrator would bypass the per-key permission checks. */
 async function addUser({ endpoints, credentials }: EraftCluster): Promise<string> {
   await using root = await Client.connect(endpoints.join(','), { ...credentials, timeoutMs: 30_000 });
   await root.users.add('bench', { read: [''], write: [''], monitor: true });

@@ -28,7 +28,7 @@ credentials=()
 # The main package comes last, so that it can never be installed without its addon.
 for file in eraft-{linux,darwin}-*.tgz "eraft-$version.tgz"; do
   published=$(npm view "${file%-"$version".tgz}@$version" dist.integrity 2>/dev/null || true)
-  # If the published package has other contents, `npm publish` fails.
+  # Skip a package that is already published with the same contents. If the contents differ, `npm publish` fails.
   [ "$published" != "sha512-$(openssl dgst -sha512 -binary "$file" | openssl base64 -A)" ] || continue
   env "${credentials[@]}" npm publish "./$file" --provenance --access public --tag "$dist_tag"
 done

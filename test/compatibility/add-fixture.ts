@@ -28,11 +28,14 @@ import {
   sendWrite,
 } from './fixture.js';
 
-/** RocksDB records the host name in its tables, and the log records the backup target. Neither may be the author's. */
+/**
+ * RocksDB records the host name in its SST files, and the Raft log records the backup target's path. Both are fixed, so
+ * that the fixture does not reveal those of the developer's machine.
+ */
 const HOST_NAME = 'fixture';
 const WORK_DIR = '/tmp/eraft-fixture';
 const ARCHIVE = join(FIXTURES_DIR, `${VERSION}.tar.gz`);
-/** Long enough to be stored, instead of being repeated in each log entry. */
+/** Padded, so that the shard stores the script. A short script would be repeated in each log entry instead. */
 const SCRIPT = `${' '.repeat(600)}redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])`;
 
 async function writeStrings(store: Store, round: number): Promise<void> {

@@ -32,7 +32,7 @@ export class Backups {
   readonly #options: BackupsOptions;
   readonly #target: string;
   readonly #retentionMs: number;
-  /** The ports of every restored store. They are reused, because a process has only a few. */
+  /** All restored stores reuse these ports, because `freePort` allocates from a small range and never repeats one. */
   #ports: Ports | undefined;
 
   constructor(options: BackupsOptions) {

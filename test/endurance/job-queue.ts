@@ -35,8 +35,8 @@ export class JobQueue {
   /** The jobs that have not completed, each with the time of the first attempt to add it. */
   readonly #pending = new Map<string, number>();
   /**
-   * The jobs that have an `added` event but no `completed` event yet. As on Redis, a job is added again if an abandoned
-   * request takes effect after the job has left the history.
+   * The jobs that have an `added` event but no `completed` event yet. As on Redis, a job can be added twice: a request
+   * that timed out may take effect after its retry has completed and BullMQ has removed the completed job.
    */
   readonly #added = new Set<string>();
   #lastEventId = '0-0';

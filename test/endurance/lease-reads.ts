@@ -14,7 +14,7 @@ export const READ_LEASE_MS = 500;
 /** Short enough to keep a lease in use, so that it is renewed. */
 const PAUSE_MS = 150;
 const REDIS_OPTIONS = {
-  // A reader gives up early and sends another read, which a frozen node finds as soon as it resumes.
+  // A short timeout keeps the reader sending, so that a frozen node has a recent read to serve as soon as it resumes.
   commandTimeout: 2_000,
   enableOfflineQueue: false,
   autoResendUnfulfilledCommands: false,

@@ -23,7 +23,7 @@ export class Loops {
     this.#running.push(this.#repeat(name, operation, meanPauseMs));
   }
 
-  /** Reports the failure of a workload that does not repeat, and that `stop` does not wait for. */
+  /** Records a failure if `work` rejects. Unlike a loop, `work` runs only once, and `stop` does not wait for it. */
   observe(name: string, work: Promise<void>): void {
     work.catch((error) => this.#report.fail(`workload ${name}`, error));
   }

@@ -159,7 +159,10 @@ export class Channel implements TransportEvents {
     if (this.#handlers.remove(requestId) !== undefined) this.sendCancel(group, requestId);
   }
 
-  /** Asks the node to respond now to a watch, or to a write of one of its own listeners that waits for a leader. */
+  /**
+   * Asks the node to end a request early. The response is still delivered. Any client can cancel a watch. A client that
+   * belongs to one of the node's own listeners can also cancel a write that is still waiting for a leader.
+   */
   sendCancel(group: number, requestId: number): void {
     this.#transport.send(encodeFrame(FRAME.cancelWatch, group, requestId, /* deadlineMs */ 0, new Uint8Array(0)));
   }

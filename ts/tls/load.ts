@@ -6,7 +6,7 @@ import type { AnyTlsOptions, TlsContext, TlsDeps } from './tls.js';
 /**
  * Reads and validates the certificates, and loads node:tls on first use.
  *
- * @throws {@link EraftError} `ERAFT_TLS` if they are unusable, or `ERAFT_CONFIG` if the runtime's TLS is.
+ * @throws {@link EraftError} `ERAFT_TLS` if they are unusable, or `ERAFT_CONFIG` if TLS is unsupported on this runtime.
  */
 export async function loadTls(options: AnyTlsOptions, deps: Partial<TlsDeps> = {}): Promise<TlsContext> {
   assertTlsSupported();

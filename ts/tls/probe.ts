@@ -7,7 +7,10 @@ export const TLS_REQUIRED_MESSAGE =
 /** The first byte of a TLS record that contains an alert. */
 const TLS_ALERT_BYTE = 0x15;
 
-/** Sends an OPTIONS request, which the TLS library of uWebSockets.js answers with an alert. It sends none for GET. */
+/**
+ * Returns true if the port answers a plaintext request with a TLS alert. The request uses OPTIONS, because the TLS
+ * library of uWebSockets.js sends no alert in response to GET.
+ */
 export function requiresTls(host: string, port: number, timeoutMs: number): Promise<boolean> {
   const socket = connect({ host, port, timeout: timeoutMs });
   socket.write('OPTIONS /health HTTP/1.1\r\nHost: localhost\r\n\r\n');

@@ -1,5 +1,6 @@
-// Enforces the timeout and the abort signal of a `redis()` call while no write carries its request: while it waits for
-// the user's ACL scope, for its sequence, or for other retries of its script. Each write enforces both by itself.
+// Enforces the timeout and the abort signal of a `redis()` call while its request is not submitted as a write. The
+// request may be waiting for the user's ACL scope, for earlier requests of its sequence, or for other retries of the
+// same script. Once it is submitted, the write enforces the timeout and the signal.
 import { EraftError, type Outcome } from '../../base/errors.js';
 import { abortError, Call, type CallLocation, type PendingCalls } from '../call.js';
 import type { WriteCall } from '../writes/call.js';
@@ -31,7 +32,10 @@ export class RequestWait implements RequestObserver {
   readonly #options: RequestWaitOptions;
   #deadline: number;
   #call: WaitingCall | undefined;
-  /** Set once the caller has been told that nothing was changed. */
+  /**
+   * The error that rejected the call while it waited. It reported that nothing was changed, so `onSubmit` must refuse
+   * any later write.
+   */
   #error: unknown;
 
   constructor(pending: PendingCalls, now: number, options: RequestWaitOptions) {

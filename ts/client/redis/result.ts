@@ -76,7 +76,7 @@ export const RESULT_DECODER: ResultDecoder = {
   // The commands' replies are needed too.
   returnsOnlyRevision: false,
   decode(_call, result, revision) {
-    // The state machine negates the work to report that the shard lacks a script.
+    // The cost of the execution. A negative value means that the shard has not stored a script that the request calls.
     const work = result.number;
     if (result.commandStatus === COMMAND_STATUS.retryLater)
       return new RedisResult(

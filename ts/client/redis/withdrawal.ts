@@ -20,7 +20,7 @@ export class Withdrawal implements RequestObserver {
     this.#write = write;
   }
 
-  /** Releases the finished write, which refers to its whole batch. */
+  /** Drops the reference to the finished write, which would otherwise keep its whole batch in memory. */
   onFinished(): void {
     this.#write = undefined;
   }

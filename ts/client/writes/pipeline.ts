@@ -460,7 +460,10 @@ export class WritePipeline extends Pipeline {
     return batch.contents.withdraw(call);
   }
 
-  /** A node in this process rejects a batch that still waits for a leader before `sendCancel` returns. */
+  /**
+   * Tries to cancel a batch, and returns true if it has certainly not been proposed. The result is known at once: if
+   * the node is in this process and the batch is still waiting for a leader, the rejection arrives during `sendCancel`.
+   */
   tryRecall(batch: SessionBatch): boolean {
     if (batch.isInFlight && !batch.maybeProposed && batch.requestId !== undefined)
       this.channel.sendCancel(this.group, batch.requestId);

@@ -118,7 +118,8 @@ export class WriteRouter {
     else
       this.#pending.excludeRerouteTime(() => {
         this.#dependencies.release(this.#tryRouteWaiting);
-        // The pass that follows the return of writes is part of their rerouting, even if all of them must still wait.
+        // If a pipeline has returned writes or the shard map has changed, this `release` counts as rerouting time, even
+        // if all writes must keep waiting.
         return isOutdated || this.#dependencies.waitingCount < waitingCount;
       });
   }

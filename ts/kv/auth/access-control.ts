@@ -23,8 +23,8 @@ import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
 export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'ipc';
 
 /**
- * Replaces the name in a client certificate if the listener has requested none, although the client may need one. A
- * real name is never empty.
+ * A placeholder for the common name of a client certificate. It means that the listener did not request a certificate,
+ * although the client may need one to authenticate. A real name is never empty.
  */
 export const CERTIFICATE_NOT_REQUESTED = '';
 

@@ -70,7 +70,10 @@ export class Router implements Rejector {
     this.#handlers[kind] = handler;
   }
 
-  /** Sets the handler for the cancellations of this node's listeners, which may also concern writes. */
+  /**
+   * Sets the handler for `cancelWatch` frames from this node's own listeners, which also use that frame to cancel a
+   * write that is waiting for a leader.
+   */
   registerCancel(handler: CancelHandler): void {
     this.#onCancel = handler;
   }

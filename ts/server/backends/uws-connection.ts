@@ -84,7 +84,7 @@ export class UwsConnection implements BackendSocket {
     return this.bufferedBytes <= this.#bufferedBytesMax || this.sendPostponed();
   }
 
-  /** Returns the same as `send`. */
+  /** Sends the postponed frames now. Returns false if the send buffer overflowed, which closes the connection. */
   sendPostponed(): boolean {
     this.#postponedBytes = 0;
     return this.#postponedFrames.length === 0 || this.#sendNow(this.#postponedFrames.splice(0));

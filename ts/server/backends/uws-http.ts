@@ -58,8 +58,9 @@ export class UwsBackendRequest implements BackendRequest {
 }
 
 /**
- * The most that is passed to `write`, which buffers what the socket does not accept. With the headers, it fits
- * in the library's cork buffer of 16 KiB. A larger write flushes that buffer, and is lost if the socket is full.
+ * The size limit of one native `write`, which buffers the bytes that the socket does not accept. With the headers, this
+ * size fits in the 16 KiB *cork buffer*, in which the library combines small writes. A larger write flushes that
+ * buffer, and is lost if the socket is full.
  */
 const SINGLE_WRITE_BYTES_MAX = 14 * 1024;
 /** The most that is passed to `tryEnd`. With TLS, the library reports no progress until all of it is sent. */
@@ -120,7 +121,7 @@ export class UwsBackendResponse implements BackendResponse {
       return;
     }
     const hasBody = !this.#isHeadRequest && bytes.length > 0;
-    // Only the text of an error tolerates an added line break.
+    // `#sendLast` appends CRLF to the body. That is harmless in an error message, but would corrupt other data.
     if ((!hasBody || status >= 400) && shouldEndConnection()) {
       this.#sendLast(status, headers, hasBody ? Buffer.from(bytes).toString() : bytes.length);
       return;

@@ -1,13 +1,14 @@
 // Limits the responses that uWebSockets.js buffers for a client that sends requests but reads nothing. The library keeps
 // accepting requests, even after `Connection: close`, and reports a full socket only when it is given a body through
-// `tryEnd`. Responses that have no body or that close the connection cannot use that method. A random sample of them
-// therefore ends the connection by force. A count per connection is impossible, because requests do not reveal theirs.
+// `tryEnd`. Responses that have no body or that close the connection cannot use that method. The server therefore
+// closes the connection by force after a random sample of those responses. It cannot count them per connection instead,
+// because the library does not identify the connection of a request.
 import type { ResponseHeaders } from './backend.js';
 import type { UwsResponse } from './uws-loader.js';
 
-/** The average number of such responses per connection. Each is smaller than about 1 KiB. */
+/** On average, one in this many such responses closes its connection. Each is smaller than about 1 KiB. */
 const RESPONSES_PER_CONNECTION = 256;
-/** The first responses of a process are exempt, so that light use is reproducible. */
+/** The first responses of a process are not sampled, so that a lightly used server behaves deterministically. */
 let exemptResponses = 4_096;
 
 export function shouldEndConnection(): boolean {
@@ -18,7 +19,8 @@ export function shouldEndConnection(): boolean {
  * Sends a complete response that announces the end of the connection. The library considers it unfinished, and so
  * accepts no further request. The caller must close the connection in a later event-loop turn.
  *
- * @param text - The body, to which a line break is added, or only the length to report, if that is known.
+ * @param text - A string is sent as the body, followed by CRLF. A number is sent as the Content-Length, without a body.
+ * If undefined, neither is sent.
  */
 export function sendLastResponse(
   native: UwsResponse,
@@ -33,6 +35,6 @@ export function sendLastResponse(
     ...(length !== undefined && { 'Content-Length': length }),
   });
   const lines = [status, ...fields.map((field) => field.join(': ')), '', ...(typeof text === 'string' ? [text] : [])];
-  // `writeStatus` adds the protocol's name and the last line break.
+  // Pass the whole response as the status line. `writeStatus` prepends "HTTP/1.1 " and appends the final CRLF.
   native.cork(() => native.writeStatus(lines.join('\r\n')));
 }

@@ -107,7 +107,10 @@ export class UwsTlsBackend implements HttpBackend {
     this.#openWs();
   }
 
-  /** Binds the port before the event loop continues, because the address needs no DNS lookup. */
+  /**
+   * Starts the `ws` backend on the same port, and retries on failure. Passing the resolved IP address avoids a DNS
+   * lookup, so the port is bound again before the event loop continues.
+   */
   #openWs(): void {
     const options = { ...this.#options, host: this.#uws.ipAddress, port: this.port };
     this.#openingWs = openWsBackend(options, this.#handlers, this.reason).then(

@@ -124,7 +124,10 @@ export class BlockedClient implements Waiter {
     }
   }
 
-  /** Keeps trying, because a node that is no longer the leader may return the attempt. */
+  /**
+   * Tries to withdraw the attempt after `ms`, and then periodically. An attempt that was forwarded cannot be withdrawn,
+   * but that becomes possible again if the receiving node rejects it because it is no longer the leader.
+   */
   #withdrawAfter(ms: number): void {
     this.#withdrawalTimer = this.#clock.after(Math.max(1, Math.ceil(ms)), () => {
       this.#withdrawAfter(WITHDRAWAL_INTERVAL_MS);

@@ -23,8 +23,8 @@ use crate::command::{BatchView, batches, kind, parse_batch};
 use crate::record::{self, KIND_COMMANDS, RecordView};
 use crate::store::{KeyedHasher, ReadCondition};
 
-/// The size of `Lease::slots`. With unapplied writes to 100 keys, hash collisions make about one
-/// other key in 400 appear to have one too.
+/// The size of `Lease::slots`. If 100 keys have unapplied writes, hash collisions cause a false
+/// positive for about one in 400 of the other keys.
 const SLOT_COUNT: usize = 4096;
 
 pub(crate) struct Leases {

@@ -30,7 +30,8 @@ use crate::store::StoreError;
 /// just below the record's limit, so a record can cost twice this value, about 30 ms of work.
 /// Only `extend_for_deletion` allows more.
 const COST_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// What a script gains for each key that it deletes. BullMQ needs about 10 to 15 KiB to remove a job.
+/// The amount added to a script's budget for each key that it deletes. Removing one BullMQ job
+/// costs about 10 to 15 KiB.
 const EXTENSION_PER_DELETION: usize = 24 * 1024;
 /// The limit on an extended budget, which is about two seconds of work.
 const EXTENDED_COST_BYTES_MAX: usize = 16 * COST_BYTES_MAX;

@@ -26,12 +26,14 @@ use crate::command::BatchView;
 use crate::store::StoreError;
 use crate::store::db::keys::{HALTED_RUNS_TAG, group_prefix};
 
-/// A row may have an entry for `ALL_RUNS` in addition.
+/// The limit on the runs that a row lists individually. Further runs share one additional entry,
+/// `ALL_RUNS`, which marks every run of the session as halted.
 const RUNS_MAX: usize = 256;
 const ALL_RUNS: RunId = [0; 8];
 const ENTRY_BYTES: usize = 16;
 
-/// The halted runs of the session of one client batch, which reads and writes the row at most once.
+/// A session's halted runs, cached while one client batch is applied, so that the row is read and
+/// written at most once per batch.
 pub(super) struct HaltedRuns {
     group_keyspace: u32,
     session: u64,
@@ -64,7 +66,9 @@ impl HaltedRuns {
         Ok(entries.contains_key(&run) || entries.contains_key(&ALL_RUNS))
     }
 
-    /// Called for every postponed request, because the client may have given up on the first one.
+    /// Marks `run` as halted until the client acknowledges the current batch. Called for every
+    /// postponed request, because the client may have given up on an earlier batch, and
+    /// acknowledged it without learning that the run is halted.
     pub fn insert(
         &mut self,
         data: &mut StagedData<'_>,

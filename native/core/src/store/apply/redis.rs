@@ -107,7 +107,9 @@ pub(super) struct RedisExecutor<'b, 'a> {
     has_flushed: bool,
     /// The position of the request's first write in the overlay.
     first_write: usize,
-    /// False for a restricted user, whose fair share assumes that a request costs at most one budget.
+    /// True if the request runs a script that may write, and has no ACL scopes. Users with ACL
+    /// scopes are excluded because fair scheduling assumes that a request stays within the normal
+    /// budget.
     may_extend_budget: bool,
 }
 
@@ -571,7 +573,8 @@ impl KeyAccess for RedisExecutor<'_, '_> {
     fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
         self.writable.check(key)?;
         self.data.budget.retain(KEY_COST + key.len());
-        // Otherwise, an endless loop that creates and deletes a key would get the extension too.
+        // Extend the budget only if this request has not written the key. Otherwise, a loop that
+        // creates and deletes a key could keep extending its own budget.
         let is_older = |position| position < self.first_write;
         if self.may_extend_budget && self.data.overlay.find(key).is_none_or(is_older) {
             self.data.budget.extend_for_deletion();
