@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers';
 import { setImmediate } from 'node:timers/promises';
 import { connect } from 'node:tls';
 import type { BackendHandlers } from '../../ts/server/backends/backend.js';
-import { shouldEndConnection } from '../../ts/server/backends/uws-keep-alive.js';
+import { shouldEndConnection } from '../../ts/server/backends/uws-unread-responses.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { ca, issueNodeCert, writePemFiles } from '../support/certificates.js';
 import { BACKEND_OPTIONS, backendRunner } from '../support/http.js';

@@ -61,7 +61,7 @@ export const COMMAND_FLAG = {
   fromEnd: 2,
   returnResult: 2,
   /** Earlier Redis requests of the same run are in flight (ts/client/redis/sequence.ts). Unrelated to Raft's role. */
-  follower: 1,
+  hasPredecessor: 1,
   preamble: 2,
   resp3: 4,
   ifUnchanged: 8,

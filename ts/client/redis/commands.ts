@@ -50,7 +50,7 @@ export class RedisCommands {
     const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
     const { args, keys } = parseCommand(words.map(encodeWord));
     const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
-    const [reply = ''] = (await this.#executeInTime(request)).replies;
+    const [reply = ''] = (await this.#executeWithDeadline(request)).replies;
     const value = decodeReply(fromLatin1(reply), asBytes);
     // A script that raises an error keeps its earlier writes, as in Redis. Any other failed command changes nothing.
     if (value instanceof Error) throw toEraftError(value.message, args[0] === EVAL.eval ? 'unknown' : 'not-applied');
@@ -70,14 +70,14 @@ export class RedisCommands {
       sequence: this.#sequence,
       ...(stamp && { watched: [[toLatin1(key), toLatin1(stamp)]], ifUnchanged: true }),
     };
-    const { result, replies } = await this.#executeInTime(request);
+    const { result, replies } = await this.#executeWithDeadline(request);
     if (result.hasWatchedKeyChanged) return undefined;
     const error = replies.find((reply) => reply.startsWith('-'));
     if (error !== undefined) throw toEraftError(`cannot write ${formatKey(key)}: ${error.slice(1).trim()}`, 'unknown');
     return Buffer.from(decodeReply(fromLatin1(replies.at(-1) ?? ''), /* asBytes */ true) as Uint8Array);
   }
 
-  #executeInTime(request: RedisRequest): Promise<ExecutedRequest> {
+  #executeWithDeadline(request: RedisRequest): Promise<ExecutedRequest> {
     const { signal, timeoutMs = this.#timeoutMs } = request;
     return new Promise((resolve, reject) => {
       const observer = this.#requests.createWait({ queue: this.#sequence, timeoutMs, signal, reject });

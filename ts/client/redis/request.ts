@@ -122,7 +122,7 @@ export function encodeRequest(
   if (allKeys.length > 1) for (const other of allKeys.slice(1)) subcommands.push(createCommand(COMMAND.uses, other));
   const flags =
     COMMAND_FLAG.preamble |
-    (hasPredecessor ? COMMAND_FLAG.follower : 0) |
+    (hasPredecessor ? COMMAND_FLAG.hasPredecessor : 0) |
     (resp3 ? COMMAND_FLAG.resp3 : 0) |
     (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) |
     (aclScope ? COMMAND_FLAG.aclScoped : 0);

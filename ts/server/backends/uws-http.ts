@@ -4,7 +4,7 @@
 import { STATUS_CODES } from 'node:http';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { BodyCollector } from './body.js';
-import { sendLastResponse, shouldEndConnection } from './uws-keep-alive.js';
+import { sendLastResponse, shouldEndConnection } from './uws-unread-responses.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
 export class UwsBackendRequest implements BackendRequest {
@@ -96,9 +96,9 @@ export class UwsBackendResponse implements BackendResponse {
   /** The time at which the client last accepted data. */
   #lastProgressAt = performance.now();
 
-  constructor(native: UwsResponse, headOnly: boolean, idleMs: number) {
+  constructor(native: UwsResponse, isHeadRequest: boolean, idleMs: number) {
     this.#native = native;
-    this.#isHeadRequest = headOnly;
+    this.#isHeadRequest = isHeadRequest;
     this.#idleMs = idleMs;
     native.onAborted(() => this.#handleAbort());
   }

@@ -10,7 +10,7 @@
 // - The last of two different Content-Length headers wins, so such requests are rejected here.
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
-// - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see also uws-keep-alive.ts.
+// - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';
@@ -208,7 +208,7 @@ export class UwsBackend implements HttpBackend {
       header: (name) => request.getHeader(name),
     });
     if (rejection !== undefined) {
-      const refusal = new UwsBackendResponse(response, /* headOnly */ false, this.#limits.httpIdleMs);
+      const refusal = new UwsBackendResponse(response, /* isHeadRequest */ false, this.#limits.httpIdleMs);
       refusal.send(rejection.status, { 'Content-Type': 'text/plain', Connection: 'close' }, rejection.body);
       return;
     }

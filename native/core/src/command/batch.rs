@@ -399,7 +399,7 @@ pub mod flag {
     /// Delete from the end of the range (deleteRange with a limit).
     pub const FROM_END: u8 = 2;
     /// Earlier requests of the same run were in flight when this one was sent (redis).
-    pub const FOLLOWER: u8 = 1;
+    pub const HAS_PREDECESSOR: u8 = 1;
     /// The value has a preamble, with a run id and the sources of scripts (redis).
     pub const PREAMBLE: u8 = 2;
     /// Reply in RESP3 (redis).
@@ -512,7 +512,7 @@ fn check_command(header: &Header, sub_commands: &mut SubCommandState) -> Result<
         // `IF_UNCHANGED` skips the command if a key of a Redis WATCH has changed. `ACL_SCOPED`
         // means that the value starts with the key prefixes that may be read and written.
         kind::REDIS => {
-            flag::FOLLOWER
+            flag::HAS_PREDECESSOR
                 | flag::PREAMBLE
                 | flag::RESP3
                 | flag::IF_UNCHANGED

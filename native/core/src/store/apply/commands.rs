@@ -118,9 +118,12 @@ impl<'a> CommandDispatcher<'a> {
         *self.has_redis_traffic = true;
         // Without a session, only some replicas know the request's status.
         let run = run_id(command).filter(|_| batch.session != 0);
-        let is_follower = command.flags & flag::FOLLOWER != 0;
+        let has_predecessor = command.flags & flag::HAS_PREDECESSOR != 0;
         let is_halted = |run| halted_runs.contains(&mut self.data, self.group_rows, run);
-        if run.filter(|_| is_follower).map_or(Ok(false), is_halted)? {
+        if run
+            .filter(|_| has_predecessor)
+            .map_or(Ok(false), is_halted)?
+        {
             sub_commands
                 .take(command.sub_command_count.into())
                 .for_each(drop);
