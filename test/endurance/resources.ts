@@ -1,5 +1,7 @@
 // Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they grow.
 import { readdirSync } from 'node:fs';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import { median } from '../../bench/lib/rounds.js';
 import { diskBytesOf } from '../../bench/soak/resource-sampler.js';
@@ -19,6 +21,20 @@ const SERIES = [
   ['data', 'disk'],
 ] as const;
 
+/**
+ * Returns the size of this process's live objects and buffers. Its RSS is unsuitable for detecting a leak in the clients,
+ * because the process also verifies whole backups, and its RSS does not fall back after such a peak.
+ */
+function retainedBytes(): number {
+  setFlagsFromString('--expose-gc');
+  const collectGarbage = runInNewContext('gc');
+  // Buffers are freed in the background. The second collection waits for that.
+  collectGarbage();
+  collectGarbage();
+  const { heapUsed, external } = process.memoryUsage();
+  return heapUsed + external;
+}
+
 /** Only the first node's process is sampled. It is not restarted after the upgrade, so that a leak becomes visible. */
 export class Resources {
   readonly #cluster: EnduranceCluster;
@@ -34,11 +50,10 @@ export class Resources {
   sample(): void {
     const { machines } = this.#cluster;
     const pid = machines[0]?.server?.pid ?? 0;
-    const { rss, heapUsed } = process.memoryUsage();
     const sizes = {
       nodeMemory: rssBytesOf(pid),
-      clientMemory: rss,
-      clientHeap: heapUsed,
+      clientMemory: retainedBytes(),
+      clientRss: process.memoryUsage.rss(),
       data: machines.reduce((sum, machine) => sum + diskBytesOf(this.#cluster.dataDir(machine)), 0),
       backups: diskBytesOf(this.#report.path(BACKUP_DIR)),
     };
