@@ -11,6 +11,8 @@ import { test } from 'node:test';
 import { PIN_TIMEOUT_MS } from '../../../ts/kv/cross-shard-snapshot/participant.js';
 import { replicaOnNode } from '../../../ts/multiraft/shards/shard-members.js';
 import { encodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
+import { FRAME, frameBody } from '../../../ts/proto/frame.js';
+import { decodeReadSummary } from '../../../ts/proto/read-batch.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { readBackupEntries } from '../../simulation/backup-file.js';
 import { goldenFile } from '../../support/golden.js';
@@ -227,6 +229,31 @@ test('a cross-shard snapshot step sent by a client is rejected', async () => {
   for (const node of [1, 2])
     assert.equal(errorCodeOrKind(new FrameClient(harness.sim).call(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });
+
+for (const nextNode of [2, 3])
+  test(`getMany completes if its client fails over to node ${nextNode}, which holds only one part of its snapshot`, async () => {
+    await using harness = await openThreeShards(1919);
+    let node = 1;
+    const kv = localClientOn(harness, node, {
+      handle(frame, requester) {
+        if (frame[0] === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) node = nextNode;
+        harness.sim.kvNode(node).service.handle(frame, requester);
+      },
+    });
+    // Frequent writes make getMany fall back to a snapshot.
+    const stopWriters = [2, 3].map((id) => {
+      const writer = localClientOn(harness, id);
+      return repeatUntilStopped(harness, () => writer.put(`${id}`, '0'));
+    });
+    try {
+      while (node === 1) {
+        const entries = await harness.runUntilDone(kv.getMany(['2', '3'], { timeoutMs: 1_000 }));
+        assert.deepEqual([entries[0]?.value, entries[1]?.value], ['0', '0']);
+      }
+    } finally {
+      for (const stop of stopWriters) await stop();
+    }
+  });
 
 test('a snapshot scan of an unavailable shard names it in the error, and does not pause writes on other shards', async () => {
   await using harness = await openThreeShards(1917, { nodes: 5 });

@@ -170,6 +170,13 @@ export class CrossShardSnapshotHandler {
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
       );
     }
+    // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The storage
+    // engine would report ERAFT_WRONG_SHARD, and the client would wait for the shard map of a split that never happened.
+    if (!this.#deps.participant.canRead(id, pending.group))
+      throw new EraftError(
+        'ERAFT_SNAPSHOT_LOST',
+        `node ${node} does not hold shard ${pending.group} of this cross-shard snapshot. Start the read again`,
+      );
     if (this.#deps.cluster.find(pending.group)?.isDiverged)
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',

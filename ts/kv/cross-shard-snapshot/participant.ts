@@ -54,6 +54,8 @@ interface LocalSnapshot {
   readonly targets: (Leadership & { readonly resume: () => void })[];
   /** The last log index in each group's read snapshot. */
   readonly pinnedIndexes: Map<number, number>;
+  /** The groups whose keys can be read on this node. */
+  readonly readableGroups: Set<number>;
   barrierTimer?: Timer;
   readonly createdAt: number;
   renewedAt: number;
@@ -101,6 +103,11 @@ export class SnapshotParticipant {
 
   has(id: number): boolean {
     return this.#snapshots.has(id);
+  }
+
+  /** Returns true if this node holds the part of snapshot `id` that has the keys of `group`. */
+  canRead(id: number, group: number): boolean {
+    return this.#snapshots.get(id)?.readableGroups.has(group) === true;
   }
 
   /**
@@ -225,10 +232,11 @@ export class SnapshotParticipant {
   }
 
   /** Pins the group's applied state. If its keys will be read as `shard`, returns the locks on them. */
-  #pin({ id }: LocalSnapshot, group: number, shard: PinnedShard | undefined): ShardLock[] {
+  #pin({ id, readableGroups }: LocalSnapshot, group: number, shard: PinnedShard | undefined): ShardLock[] {
     const locks = this.#stateMachine.pinCrossShardSnapshot(id, group);
     if (shard === undefined) return [];
     this.#assertNotSplit(shard);
+    readableGroups.add(group);
     return locksOnKeysOf(group, locks);
   }
 
@@ -320,7 +328,15 @@ export class SnapshotParticipant {
 }
 
 function newSnapshot(id: number, now: number): LocalSnapshot {
-  return { id, state: { phase: 'new' }, targets: [], pinnedIndexes: new Map(), createdAt: now, renewedAt: now };
+  return {
+    id,
+    state: { phase: 'new' },
+    targets: [],
+    pinnedIndexes: new Map(),
+    readableGroups: new Set(),
+    createdAt: now,
+    renewedAt: now,
+  };
 }
 
 function findGrownGroup({ targets, pinnedIndexes }: LocalSnapshot): number | undefined {
