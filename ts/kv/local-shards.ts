@@ -63,16 +63,16 @@ export class LocalShards {
   read(frame: Uint8Array, pending: PendingRequest): void {
     const { crossShardSnapshots, dispatcher } = this.#deps;
     if (crossShardSnapshots.tryHandleRead(frame, pending)) return;
-    const shard = this.#readableOrForward(frame, pending);
-    if (shard === undefined) return;
     const body = frameBody(frame);
     const summary = decodeReadSummary(body);
-    shard.enableRetryIfBlocked(frame, pending);
     // `tryHandleRead` has taken the reads of every snapshot that this node still knows.
     if (summary.isFromCrossShardSnapshot) {
       const message = 'the cross-shard snapshot is no longer open on this node. Retry the read';
       throw new EraftError('ERAFT_SNAPSHOT_LOST', message);
     }
+    const shard = this.#readableOrForward(frame, pending);
+    if (shard === undefined) return;
+    shard.enableRetryIfBlocked(frame, pending);
     if (summary.linearizable && shard.reads.tryAddLeasedRead(frame, summary, pending)) return;
     if (!summary.linearizable || dispatcher.serveOrForward(frame, pending, shard.replica))
       shard.reads.addRead(body, summary, pending);

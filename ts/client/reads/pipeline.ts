@@ -328,7 +328,8 @@ export class ReadPipeline extends Pipeline implements CallLocation {
 
   onBatchRejected(batch: ReadBatch, error: EraftError): void {
     batch.isInFlight = false;
-    if (error.code === 'ERAFT_WRONG_SHARD') {
+    // A cross-shard snapshot keeps its own key ranges, so an error in reading it says nothing about the shard map.
+    if (error.code === 'ERAFT_WRONG_SHARD' && batch.params.consistency !== CONSISTENCY.crossShardSnapshot) {
       this.#removeBatch(batch);
       this.recordAnswer(this.turn.now());
       this.#backlog.misrouted.add({ shard: batch.shard, reads: unbatchReads(batch) });

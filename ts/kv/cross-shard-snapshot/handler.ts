@@ -171,7 +171,7 @@ export class CrossShardSnapshotHandler {
       );
     }
     // After a failover, a client resends its reads to a node that may hold only other parts of the snapshot. The storage
-    // engine would report ERAFT_WRONG_SHARD, and the client would wait for the shard map of a split that never happened.
+    // engine would report ERAFT_WRONG_SHARD, although no shard has split.
     if (!this.#deps.participant.canRead(id, pending.group))
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
