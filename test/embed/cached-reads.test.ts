@@ -114,10 +114,11 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
         await stores[0]?.put('a', '1');
         const leader = stores.find(({ role }) => role === 'leader');
         assert.ok(leader !== undefined);
-        assert.ok(!(await resolvesImmediately(leader.get('a'))));
         await leader.getEntry('a');
         await new Promise(setImmediate);
         assert.ok(await resolvesImmediately(leader.get('a', { consistency: 'stale' })));
+        // The write is applied and its value is cached, so only the need for a quorum can delay this read.
+        assert.ok(!(await resolvesImmediately(leader.get('a'))));
       } finally {
         await Promise.all(stores.map((store) => store.close()));
       }
