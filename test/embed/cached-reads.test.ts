@@ -106,21 +106,24 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
       await assert.rejects(store.get('a'), { code: 'ERAFT_CLOSED' });
     }));
 
-  test('in a cluster, stale reads are served from the cache but linearizable reads are not', () =>
-    withTempDir(async (dir) => {
-      const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-      const stores = await Promise.all([1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers })));
-      try {
-        await stores[0]?.put('a', '1');
-        const leader = stores.find(({ role }) => role === 'leader');
-        assert.ok(leader !== undefined);
-        await leader.getEntry('a');
-        await new Promise(setImmediate);
-        assert.ok(await resolvesImmediately(leader.get('a', { consistency: 'stale' })));
-        // The write is applied and its value is cached, so only the need for a quorum can delay this read.
-        assert.ok(!(await resolvesImmediately(leader.get('a'))));
-      } finally {
-        await Promise.all(stores.map((store) => store.close()));
-      }
-    }));
+  for (const thread of ['caller', 'worker'] as const)
+    test(`in a cluster on the ${thread} thread, stale reads are served from the cache but linearizable reads are not`, () =>
+      withTempDir(async (dir) => {
+        const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
+        const stores = await Promise.all(
+          [1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers, thread })),
+        );
+        try {
+          await stores[0]?.put('a', '1');
+          const leader = stores.find(({ role }) => role === 'leader');
+          assert.ok(leader !== undefined);
+          await leader.getEntry('a');
+          await new Promise(setImmediate);
+          assert.ok(await resolvesImmediately(leader.get('a', { consistency: 'stale' })));
+          // The write is applied and its value is cached, so only the need for a quorum can delay this read.
+          assert.ok(!(await resolvesImmediately(leader.get('a'))));
+        } finally {
+          await Promise.all(stores.map((store) => store.close()));
+        }
+      }));
 });
