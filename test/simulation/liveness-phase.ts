@@ -35,6 +35,8 @@ import type { WorkloadRunner } from './workload-runner.js';
 
 /** How long the clients keep running after the cluster has recovered. */
 const SERVE_MS = 3_000;
+/** Lagging replicas must apply this many entries per liveness timeout. */
+const CATCH_UP_ENTRIES_MIN = 200;
 
 export interface LivenessPhaseDeps {
   readonly options: RunOptions;
@@ -142,12 +144,14 @@ export class LivenessPhase {
       () => !hasPendingVoteMove(cluster, this.#deps.options),
     );
     this.#targetIndexes.clear();
-    await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
+    await this.#awaitCatchUp('all members to apply the whole log of the meta group', () =>
+      this.#hasMetaGroupConverged(),
+    );
     // The meta group was checked separately above.
     const isLiveShard = ({ group }: GroupChecker): boolean =>
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isLiveShard);
-    await stepper.runUntil('all replicas of each shard to apply its whole log', () =>
+    await this.#awaitCatchUp('all replicas of each shard to apply its whole log', () =>
       shards.every((shard) => this.#hasShardConverged(shard)),
     );
     await stepper.runUntil('all transaction locks to be resolved', () =>
@@ -289,6 +293,26 @@ export class LivenessPhase {
         (replica) => replica.id === id && (replica.runningReplica?.inspect().applier.applied ?? 0) >= target,
       );
     return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
+  }
+
+  /**
+   * Like `runUntil`, but restarts the timeout while replicas approach their target indexes. With a tiny
+   * `appendBytesMax`, a follower catches up by only one entry per round trip, so the time depends on the log's length.
+   */
+  async #awaitCatchUp(description: string, isDone: () => boolean): Promise<void> {
+    while (!isDone()) {
+      const required = this.#appliedTowardsTargets() + CATCH_UP_ENTRIES_MIN;
+      await this.#deps.stepper.runUntil(description, () => isDone() || this.#appliedTowardsTargets() >= required);
+    }
+  }
+
+  /** Entries beyond a group's target do not count, so that new writes cannot hide a stalled replica. */
+  #appliedTowardsTargets(): number {
+    let sum = 0;
+    for (const { group, replicas } of this.#deps.checker().groups)
+      for (const { runningReplica } of replicas)
+        sum += Math.min(runningReplica?.inspect().applier.applied ?? 0, this.#targetIndexes.get(group) ?? 0);
+    return sum;
   }
 
   #hasMetaGroupConverged(): boolean {
