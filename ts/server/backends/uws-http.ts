@@ -4,8 +4,8 @@
 import { STATUS_CODES } from 'node:http';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { BodyCollector } from './body.js';
-import { sendLastResponse, shouldEndConnection } from './uws-unread-responses.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
+import { sendLastResponse, shouldEndConnection } from './uws-unread-responses.js';
 
 export class UwsBackendRequest implements BackendRequest {
   readonly method: string;
