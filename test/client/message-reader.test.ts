@@ -3,10 +3,9 @@
 // message, and the top bit of the second byte marks a masked frame, which a server must not send.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/transport/message-reader.js';
 import { fc } from '../support/fast-check.js';
+import { collectGarbage } from '../support/garbage.js';
 
 /** A recorded callback of the reader. 'goodbye' stands for a close frame, with its status code. */
 type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
@@ -175,8 +174,7 @@ test('a message of the maximum size is accepted, whole or fragmented', () => {
 
 /** Collects garbage first, so that the result does not depend on when V8 last did so. */
 function liveHeapBytes(): number {
-  setFlagsFromString('--expose-gc');
-  runInNewContext('gc')();
+  collectGarbage();
   return process.memoryUsage().heapUsed;
 }
 

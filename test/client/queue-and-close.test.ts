@@ -6,9 +6,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { EraftError } from '../../ts/base/errors.js';
+import { collectGarbage } from '../support/garbage.js';
 import { createFixture, track } from './fake-transport.js';
 import { errorSummary, fixtureWithSession } from './outcome-helpers.js';
 
@@ -60,8 +59,7 @@ test('a write that is aborted during an outage is not kept in memory', async () 
   const first = abortedCall();
   await clock.runUntilIdle();
   await setImmediate();
-  setFlagsFromString('--expose-gc');
-  runInNewContext('gc')();
+  collectGarbage();
   assert.equal(first.deref(), undefined);
   await kv.close();
 });

@@ -117,6 +117,7 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
           await stores[0]?.put('a', '1');
           const leader = stores.find(({ role }) => role === 'leader');
           assert.ok(leader !== undefined);
+          assert.ok(!(await resolvesImmediately(leader.get('a'))));
           await leader.getEntry('a');
           await new Promise(setImmediate);
           assert.ok(await resolvesImmediately(leader.get('a', { consistency: 'stale' })));

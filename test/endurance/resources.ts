@@ -1,12 +1,11 @@
 // Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they grow.
 import { readdirSync } from 'node:fs';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import { median } from '../../bench/lib/rounds.js';
 import { diskBytesOf } from '../../bench/soak/resource-sampler.js';
 import { detectDrift, formatAmount, POINTS_MIN } from '../../bench/soak/verdict.js';
 import { LIMITS } from '../../ts/base/limits.js';
+import { collectGarbage } from '../support/garbage.js';
 import { BACKUP_DIR } from './backups.js';
 import type { EnduranceCluster } from './cluster.js';
 import type { Report } from './report.js';
@@ -26,8 +25,6 @@ const SERIES = [
  * because the process also verifies whole backups, and its RSS does not fall back after such a peak.
  */
 function retainedBytes(): number {
-  setFlagsFromString('--expose-gc');
-  const collectGarbage = runInNewContext('gc');
   // Buffers are freed in the background. The second collection waits for that.
   collectGarbage();
   collectGarbage();
