@@ -13,6 +13,8 @@ import { encodeFramedBatch, putBatch, StorageDriver } from '../support/storage.j
 /** With values of about 1 KB, this many keys overflow RocksDB's block cache. */
 const KEY_COUNT = 3_000;
 const KEYS_PER_BATCH = 100;
+/** The engine's only source of randomness, which the simulator also fixes. It seeds the hash of the row cache. */
+const ENTROPY = '5a'.repeat(32);
 
 const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
 
@@ -23,7 +25,13 @@ const valueFor = (key: number): string => createHash('sha512').update(`${key}`).
  * @param memoryDisk - The name of the in-memory disk to use.
  */
 async function cacheHitPattern(memoryDisk: string): Promise<string> {
-  const driver = await StorageDriver.open({ dir: '/data', memoryDisk, mode: 'stepped', memtableBytes: 32 << 20 });
+  const driver = await StorageDriver.open({
+    dir: '/data',
+    memoryDisk,
+    mode: 'stepped',
+    entropy: ENTROPY,
+    memtableBytes: 32 << 20,
+  });
   const { storage } = driver;
   const runUntilIdle = (): void => {
     while (storage.step());
