@@ -23,6 +23,10 @@ async function resolvesImmediately(call: Promise<unknown>): Promise<boolean> {
   return first !== notYet;
 }
 
+function blockEventLoop(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
 describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
   test('a cached read sees every acknowledged write, is counted in the metrics, and returns its own buffer', () =>
     withStore(async (store) => {
@@ -77,9 +81,19 @@ describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
         await store.put('brief', 'x', { ttlMs });
         await store.get('brief');
       } while (!(await resolvesImmediately(store.get('brief'))) || (await store.get('brief')) === undefined);
-      // Blocks the event loop until the key has expired.
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs + 10);
+      blockEventLoop(ttlMs + 10);
       assert.equal(await resolvesImmediately(store.get('brief')), false);
+    }));
+
+  test('a key that expired while the event loop was blocked is absent even if other keys were being expired', () =>
+    withStore(async (store) => {
+      await Promise.all(Array.from({ length: 5_000 }, (_, i) => store.put(`other${i}`, '', { ttlMs: 50 })));
+      blockEventLoop(60);
+      // This read starts the deletion of the other keys, which takes many writes.
+      await store.get('other0');
+      await store.put('brief', 'x', { ttlMs: 50 });
+      blockEventLoop(60);
+      assert.equal(await store.get('brief'), undefined);
     }));
 
   test('a read sees a cross-shard transaction as soon as it is acknowledged', () =>

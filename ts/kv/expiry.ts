@@ -18,6 +18,8 @@ const PASS_DELAY_MS = 10;
 const RETRY_DELAY_MS = 1_000;
 /** The longest time that reads wait for log time to be written. */
 const READ_DELAY_MS_MAX = 100;
+/** During a pass, a read waits for log time to be written if no read has arrived for this long. */
+const READ_GAP_MS = 20;
 /**
  * The number of keys per batch of deletions doubles between these limits while batches are full. Other writes wait
  * while a batch is executed, so the upper limit is low.
@@ -66,9 +68,13 @@ export class KeyExpiry {
    * not waiting.
    */
   #resumePassAtIndex = NEVER;
-  /** No pass starts before this time. This field and the next use the node's clock, not log time. */
+  /** No pass starts before this time. This field and the next three use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
+  /** When a read last found a key due, or last finished waiting for log time. */
+  #lastReadAt = Number.NEGATIVE_INFINITY;
+  /** Reads wait until this time for the write of `#refreshLogTime`. Null unless that write is in flight. */
+  #refreshDeadline: number | null = null;
   #batchKeys = BATCH_KEYS_MIN;
 
   constructor(deps: KeyExpiryDeps, replica: ReplicaHandle) {
@@ -84,11 +90,11 @@ export class KeyExpiry {
     const { groupId, isEstablishedLeader, appliedIndex: applied, executedIndex: executed } = this.#replica;
     if (applied >= this.#resumePassAtIndex) this.#deleteNextBatch();
     const isUnchanged = executed !== undefined && executed === this.#readAtExecuted && applied === this.#readAtApplied;
-    if (!isEstablishedLeader || this.#passCutoff !== null || isUnchanged) return;
+    if (!isEstablishedLeader || isUnchanged) return;
     this.#readAtApplied = applied;
     this.#readAtExecuted = executed;
     this.#nextExpiryAt = this.#deps.stateMachine.nextExpiry(groupId);
-    if (this.#nextExpiryAt !== NEVER) this.#schedule();
+    if (this.#nextExpiryAt !== NEVER && this.#passCutoff === null) this.#schedule();
   }
 
   /**
@@ -97,12 +103,15 @@ export class KeyExpiry {
    */
   shouldDelayReads(): boolean {
     if (this.#nextExpiryAt === NEVER) return false;
-    if (this.#passCutoff === null && this.#nextExpiryAt <= this.#replica.logTime.now) this.#schedule();
     const now = this.#deps.clock.now();
-    // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
-    if (this.#replica.isProposingPaused && this.#nextExpiryAt <= this.#replica.logTime.now)
-      this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
-    return now < this.#delayReadsUntil;
+    if (this.#nextExpiryAt <= this.#replica.logTime.now) {
+      if (this.#passCutoff === null) this.#schedule();
+      else if (now - this.#lastReadAt >= READ_GAP_MS) this.#refreshLogTime();
+      this.#lastReadAt = now;
+      // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
+      if (this.#replica.isProposingPaused) this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
+    }
+    return now < Math.max(this.#delayReadsUntil, this.#refreshDeadline ?? now);
   }
 
   /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
@@ -158,6 +167,29 @@ export class KeyExpiry {
     this.#writeAndApply(logTimeFrame(this.#replica.groupId));
   }
 
+  /**
+   * Writes log time during a pass, and makes reads wait for it. The pass's own writes normally keep log time current,
+   * but not while the event loop is blocked. Only a gap between reads triggers this, so steady reads are not delayed.
+   */
+  #refreshLogTime(): void {
+    const replica = this.#replica;
+    if (this.#refreshDeadline !== null || !replica.isEstablishedLeader) return;
+    const { clock, client } = this.#deps;
+    this.#refreshDeadline = clock.now() + READ_DELAY_MS_MAX;
+    client.send(logTimeFrame(replica.groupId), FRAME.writeReply, () => {
+      this.#refreshDeadline = null;
+      this.#resumeReads();
+    });
+  }
+
+  /** Applies the acknowledged writes without delay, and wakes the replica so that it serves the waiting reads. */
+  #resumeReads(): void {
+    if (this.#replica.isStopped) return;
+    this.#lastReadAt = this.#deps.clock.now();
+    this.#replica.applyNow();
+    this.#replica.schedule();
+  }
+
   #writeAndApply(frame: Uint8Array): void {
     const replica = this.#replica;
     this.#deps.client.send(frame, FRAME.writeReply, (response) => {
@@ -165,9 +197,7 @@ export class KeyExpiry {
       this.#delayReadsUntil = Number.NEGATIVE_INFINITY;
       if (EraftError.is(response)) this.#endPass(RETRY_DELAY_MS);
       else this.#resumePassAtIndex = replica.applyTarget;
-      // Apply the write without delay, and wake the replica so that it serves the waiting reads.
-      replica.applyNow();
-      replica.schedule();
+      this.#resumeReads();
     });
   }
 
