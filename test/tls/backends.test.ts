@@ -14,7 +14,7 @@ import { formatStatus } from '../../ts/cli/commands/status.js';
 import { Client } from '../../ts/client.js';
 import { diagnose } from '../../ts/doctor/diagnose.js';
 import { CERTIFICATE_NOT_REQUESTED } from '../../ts/kv/auth/access-control.js';
-import type { BackendHandlers, HttpBackend } from '../../ts/server/backends/backend.js';
+import type { BackendHandlers, BackendSocket, HttpBackend } from '../../ts/server/backends/backend.js';
 import { Server } from '../../ts/server/server.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
@@ -181,6 +181,24 @@ for (const kind of HTTP_BACKENDS) {
       for (const i of sent) socket.send(Buffer.alloc(100_000, i));
       await once(socket, 'close');
       assert.deepEqual(received, sent);
+    };
+    await withBackend({ onOpen }, runClient, { tls: await loadFromFiles(dir), frameBytesMax: 100_000 });
+  });
+
+  storeTest(`${kind}: closing other connections does not break a bulk upload`, async (_, dir) => {
+    const idleCount = 100;
+    const serverSockets: BackendSocket[] = [];
+    const onOpen: BackendHandlers['onOpen'] = (socket) => {
+      serverSockets.push(socket);
+      // Each frame closes the oldest connection. The last frame closes that of the uploader.
+      return { ...NOOP_CONNECTION_EVENTS, onFrame: () => serverSockets.shift()?.close(1000, '') };
+    };
+    const runClient = async ({ port }: HttpBackend): Promise<void> => {
+      const idle = await Promise.all(Array.from({ length: idleCount }, () => openWebSocket(port)));
+      const uploader = await openWebSocket(port);
+      const closed = [...idle, uploader].map(async (socket) => assert.equal((await once(socket, 'close'))[0], 1000));
+      for (let i = 0; i <= idleCount; i++) uploader.send(Buffer.alloc(100_000));
+      await Promise.all(closed);
     };
     await withBackend({ onOpen }, runClient, { tls: await loadFromFiles(dir), frameBytesMax: 100_000 });
   });

@@ -7,12 +7,12 @@ import type { UwsSocket } from './uws-loader.js';
 const SEND_DROPPED = 2;
 
 /**
- * Postpones sending while the library may be decrypting. Its TLS sockets share one input buffer, which every write
- * clears. If a read yields more than 512 KiB, the library delivers messages before it has consumed that buffer, so a
- * write from a message's callback or its microtasks would discard input and break the connection.
+ * Postpones sending and closing while the library may be decrypting. Its TLS sockets share one input buffer, which
+ * every write clears. If a read yields more than 512 KiB, the library delivers messages before it has consumed that
+ * buffer, so a write from a message's callback or its microtasks would discard input and break the connection.
  */
 export class TlsSendScheduler {
-  /** The connections with postponed frames. Undefined while sending is safe. */
+  /** The connections with postponed frames or a postponed close. Undefined while sending is safe. */
   waiting: Set<UwsConnection> | undefined;
 
   onMessage(): void {
@@ -21,7 +21,7 @@ export class TlsSendScheduler {
     this.waiting = waiting;
     setImmediate(() => {
       this.waiting = undefined;
-      for (const connection of waiting) if (connection.sendPostponed()) connection.onDrain();
+      for (const connection of waiting) connection.runPostponed();
     });
   }
 }
@@ -35,6 +35,8 @@ export class UwsConnection implements BackendSocket {
   readonly #sendScheduler: TlsSendScheduler | undefined;
   readonly #postponedFrames: Uint8Array[] = [];
   #postponedBytes = 0;
+  /** While this is set, the connection neither receives nor accepts frames. */
+  #postponedClose: (() => void) | undefined;
   #ws: UwsSocket<unknown> | undefined;
   #events: ConnectionEvents | undefined;
 
@@ -74,18 +76,25 @@ export class UwsConnection implements BackendSocket {
 
   /** Returns false if the send buffer overflowed, which closes the connection. */
   send(frames: readonly Uint8Array[]): boolean {
+    if (this.#postponedClose !== undefined) return true;
     const waiting = this.#sendScheduler?.waiting;
-    if (waiting === undefined || this.#ws === undefined) return this.sendPostponed() && this.#sendNow(frames);
+    if (waiting === undefined || this.#ws === undefined) return this.#sendPostponed() && this.#sendNow(frames);
     waiting.add(this);
     for (const frame of frames) {
       this.#postponedFrames.push(Buffer.from(frame));
       this.#postponedBytes += frame.length;
     }
-    return this.bufferedBytes <= this.#bufferedBytesMax || this.sendPostponed();
+    return this.bufferedBytes <= this.#bufferedBytesMax || this.#sendPostponed();
+  }
+
+  /** Called by the scheduler once writing is safe. */
+  runPostponed(): void {
+    if (this.#postponedClose !== undefined) this.#postponedClose();
+    else if (this.#sendPostponed()) this.onDrain();
   }
 
   /** Sends the postponed frames now. Returns false if the send buffer overflowed, which closes the connection. */
-  sendPostponed(): boolean {
+  #sendPostponed(): boolean {
     this.#postponedBytes = 0;
     return this.#postponedFrames.length === 0 || this.#sendNow(this.#postponedFrames.splice(0));
   }
@@ -107,7 +116,7 @@ export class UwsConnection implements BackendSocket {
     else ws.cork(sendAll); // combines the frames into one write
     // uWebSockets.js would close the socket only in a later event-loop iteration. Close it now, because no frame may be
     // sent after a dropped one.
-    if (!accepted) this.terminate();
+    if (!accepted) this.#ws?.close();
     return accepted;
   }
 
@@ -120,11 +129,27 @@ export class UwsConnection implements BackendSocket {
   }
 
   close(code: number, reason: string): void {
-    this.sendPostponed();
-    this.#ws?.end(code, reason);
+    if (this.#postponedClose !== undefined) return;
+    this.#closeWhenSafe(() => {
+      this.#sendPostponed();
+      this.#ws?.end(code, reason);
+    });
   }
 
   terminate(): void {
-    this.#ws?.close();
+    this.#postponedFrames.length = 0;
+    this.#postponedBytes = 0;
+    this.#closeWhenSafe(() => this.#ws?.close());
+  }
+
+  #closeWhenSafe(close: () => void): void {
+    const waiting = this.#sendScheduler?.waiting;
+    if (waiting === undefined) {
+      close();
+      return;
+    }
+    this.#inbox.close();
+    this.#postponedClose = close;
+    waiting.add(this);
   }
 }
