@@ -65,11 +65,13 @@ test('the audit log limits and counts small range deletions, and keeps every lar
     audit.recordEvent(actor, rangeDeletionEvent(Buffer.from('a'), Buffer.from('b'), count));
   for (let i = 0; i < 25; i++) record(99);
   record(100);
-  nowMs += 1_000;
   record(undefined);
+  nowMs += 1_000;
+  record(1);
   assert.deepEqual(lines.slice(10), [
     { action: 'keys.deleteRange', details: { deletedCount: 100 }, outcome: 'ok', ...actor },
-    { action: 'keys.deleteRange', details: {}, outcome: 'unknown', suppressed: 15, ...actor },
+    { action: 'keys.deleteRange', details: {}, outcome: 'unknown', ...actor },
+    { action: 'keys.deleteRange', details: { deletedCount: 1 }, outcome: 'ok', suppressed: 15, ...actor },
   ]);
 });
 

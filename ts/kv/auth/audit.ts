@@ -56,12 +56,15 @@ export class AuditLog {
   readonly #denials: LineLimiter;
   /** Applications may delete small ranges as often as they write, which must not displace other audit lines. */
   readonly #smallDeletions: LineLimiter;
+  /** A deletion with an unknown outcome may have been large, so small ones must not use up its limit. */
+  readonly #unknownDeletions: LineLimiter;
 
   constructor(logger: Logger, clock: Clock, record?: RecordEvent) {
     this.#record = record;
     this.#logger = logger;
     this.#denials = new LineLimiter(clock);
     this.#smallDeletions = new LineLimiter(clock);
+    this.#unknownDeletions = new LineLimiter(clock);
   }
 
   /** @param outcome - `ok`, an error code, or `unknown` if the action may or may not have taken effect. */
@@ -87,7 +90,8 @@ export class AuditLog {
       const fields = { action: 'keys.deleteRange', details, outcome, ...actor, suppressed };
       this.#logger.info(AUDIT_MESSAGE, withoutUndefined(fields));
     };
-    if ((deletedCount ?? 0) >= LARGE_DELETION_KEYS) log();
+    if (deletedCount === undefined) this.#unknownDeletions.run(log);
+    else if (deletedCount >= LARGE_DELETION_KEYS) log();
     else this.#smallDeletions.run(log);
   }
 
