@@ -37,6 +37,8 @@ import type { WorkloadRunner } from './workload-runner.js';
 const SERVE_MS = 3_000;
 /** Lagging replicas must apply this many entries per liveness timeout. */
 const CATCH_UP_ENTRIES_MIN = 200;
+/** With a larger `appendBytesMax`, replicas must catch up within one timeout. */
+const TINY_APPEND_BYTES = 500;
 
 export interface LivenessPhaseDeps {
   readonly options: RunOptions;
@@ -152,7 +154,7 @@ export class LivenessPhase {
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isLiveShard);
     await this.#awaitCatchUp('all replicas of each shard to apply its whole log', () =>
-      shards.every((shard) => this.#hasShardConverged(shard)),
+      shards.map((shard) => this.#hasShardConverged(shard)).every(Boolean),
     );
     await stepper.runUntil('all transaction locks to be resolved', () =>
       this.#txnLocks.every((lock) => this.#isUnresolvable(lock)),
@@ -300,18 +302,21 @@ export class LivenessPhase {
    * `appendBytesMax`, a follower catches up by only one entry per round trip, so the time depends on the log's length.
    */
   async #awaitCatchUp(description: string, isDone: () => boolean): Promise<void> {
+    if (this.#deps.options.appendBytesMax > TINY_APPEND_BYTES) await this.#deps.stepper.runUntil(description, isDone);
     while (!isDone()) {
-      const required = this.#appliedTowardsTargets() + CATCH_UP_ENTRIES_MIN;
-      await this.#deps.stepper.runUntil(description, () => isDone() || this.#appliedTowardsTargets() >= required);
+      // A target that is set later must not count as progress.
+      const targets = new Map(this.#targetIndexes);
+      const required = this.#appliedTowards(targets) + CATCH_UP_ENTRIES_MIN;
+      await this.#deps.stepper.runUntil(description, () => isDone() || this.#appliedTowards(targets) >= required);
     }
   }
 
   /** Entries beyond a group's target do not count, so that new writes cannot hide a stalled replica. */
-  #appliedTowardsTargets(): number {
+  #appliedTowards(targets: ReadonlyMap<number, number>): number {
     let sum = 0;
     for (const { group, replicas } of this.#deps.checker().groups)
       for (const { runningReplica } of replicas)
-        sum += Math.min(runningReplica?.inspect().applier.applied ?? 0, this.#targetIndexes.get(group) ?? 0);
+        sum += Math.min(runningReplica?.inspect().applier.applied ?? 0, targets.get(group) ?? 0);
     return sum;
   }
 
