@@ -203,6 +203,27 @@ for (const kind of HTTP_BACKENDS) {
     await withBackend({ onOpen }, runClient, { tls: await loadFromFiles(dir), frameBytesMax: 100_000 });
   });
 
+  storeTest(`${kind}: a shutdown right after a request delivers the response and the close frame`, async (_, dir) => {
+    let closeBackend: () => unknown;
+    const onOpen: BackendHandlers['onOpen'] = (socket) => ({
+      ...NOOP_CONNECTION_EVENTS,
+      onFrame() {
+        socket.send([Buffer.from('last')]);
+        socket.close(1001, '');
+        queueMicrotask(closeBackend);
+      },
+    });
+    const runClient = async (backend: HttpBackend): Promise<void> => {
+      closeBackend = () => backend.close();
+      const socket = await openWebSocket(backend.port);
+      const messages: string[] = [];
+      socket.on('message', (message) => messages.push(String(message))).send(Buffer.from('request'));
+      assert.equal((await once(socket, 'close'))[0], 1001);
+      assert.deepEqual(messages, ['last']);
+    };
+    await withBackend({ onOpen }, runClient, { tls: await loadFromFiles(dir) });
+  });
+
   storeTest(`${kind}: responses that fill the socket arrive intact`, async (_, dir) => {
     const chunks = Array<Uint8Array>(400).fill(seededBytes(40_001, 1));
     const body = Buffer.concat(chunks);

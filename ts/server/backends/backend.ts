@@ -124,7 +124,7 @@ export interface BackendSocket {
   resume(): void;
   /** Sends a close frame after the pending data. `code` is 1000 to 4999 (RFC 6455), and `reason` at most 123 bytes. */
   close(code: number, reason: string): void;
-  /** Closes the socket immediately, without a close frame. */
+  /** Discards the pending data and closes the socket, without a close frame. */
   terminate(): void;
 }
 

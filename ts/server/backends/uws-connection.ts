@@ -35,7 +35,7 @@ export class UwsConnection implements BackendSocket {
   readonly #sendScheduler: TlsSendScheduler | undefined;
   readonly #postponedFrames: Uint8Array[] = [];
   #postponedBytes = 0;
-  /** While this is set, the connection neither receives nor accepts frames. */
+  /** While this is set, incoming and outgoing frames are discarded. */
   #postponedClose: (() => void) | undefined;
   #ws: UwsSocket<unknown> | undefined;
   #events: ConnectionEvents | undefined;

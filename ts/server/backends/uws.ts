@@ -185,13 +185,13 @@ export class UwsBackend implements HttpBackend {
     this.#listenSocket = undefined;
   }
 
-  close(): Promise<void> {
-    if (!this.#closed) {
-      this.#closed = true;
-      this.stopListening();
-      for (const app of this.#apps.keys()) app.close();
-    }
-    return Promise.resolve();
+  async close(): Promise<void> {
+    // Immediates run in order, so the scheduler sends the last responses and close frames first.
+    if (this.#sendScheduler?.waiting !== undefined) await new Promise((resolve) => setImmediate(resolve));
+    if (this.#closed) return;
+    this.#closed = true;
+    this.stopListening();
+    for (const app of this.#apps.keys()) app.close();
   }
 
   #countSockets(appStats: { sockets: number }, change: number): void {

@@ -162,7 +162,10 @@ export class WsBackend implements HttpBackend {
     this.#http.closeIdleConnections();
   }
 
-  close(): Promise<void> {
+  async close(): Promise<void> {
+    // A TLS socket queues writes behind its previous one until the end of the event-loop turn. They include the last
+    // responses and close frames.
+    if (this.#tlsAcceptor !== undefined) await new Promise((resolve) => setImmediate(resolve));
     this.#closed ??= new Promise((resolve) => {
       clearInterval(this.#livenessTimer);
       for (const connection of this.#connections) connection.terminate();
