@@ -37,7 +37,7 @@ import type { WorkloadRunner } from './workload-runner.js';
 const SERVE_MS = 3_000;
 /** Lagging replicas must apply this many entries per liveness timeout. */
 const CATCH_UP_ENTRIES_MIN = 200;
-/** With a larger `appendBytesMax`, replicas must catch up within one timeout. */
+/** If `appendBytesMax` exceeds this, replicas must catch up within one timeout. */
 const TINY_APPEND_BYTES = 500;
 
 export interface LivenessPhaseDeps {
@@ -154,6 +154,7 @@ export class LivenessPhase {
       group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
     const shards = this.#deps.checker().groups.filter(isLiveShard);
     await this.#awaitCatchUp('all replicas of each shard to apply its whole log', () =>
+      // Check every shard, because the first check sets its target index.
       shards.map((shard) => this.#hasShardConverged(shard)).every(Boolean),
     );
     await stepper.runUntil('all transaction locks to be resolved', () =>

@@ -16,9 +16,9 @@ const TIME_WRITE_INTERVAL_MS = 10_000;
 const PASS_DELAY_MS = 10;
 /** The delay after a pass that failed, for example because the disk is full. */
 const RETRY_DELAY_MS = 1_000;
-/** The longest time that reads wait for log time to be written. */
-const READ_DELAY_MS_MAX = 100;
-/** During a pass, a read waits for log time to be written if no read has arrived for this long. */
+/** The longest time that reads wait for one write of log time. */
+export const READ_DELAY_MS_MAX = 100;
+/** If no read has arrived for this long, the event loop may have been blocked. */
 const READ_GAP_MS = 20;
 /**
  * The number of keys per batch of deletions doubles between these limits while batches are full. Other writes wait
@@ -71,9 +71,9 @@ export class KeyExpiry {
   /** No pass starts before this time. This field and the next three use the node's clock, not log time. */
   #pauseUntil = Number.NEGATIVE_INFINITY;
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
-  /** When a read last found a key due, or last finished waiting for log time. */
+  /** When a read last found a key due. */
   #lastReadAt = Number.NEGATIVE_INFINITY;
-  /** Reads wait until this time for the write of `#refreshLogTime`. Null unless that write is in flight. */
+  /** Reads wait until this time for the write of `refreshLogTime`. Null unless that write is in flight. */
   #refreshDeadline: number | null = null;
   #batchKeys = BATCH_KEYS_MIN;
 
@@ -106,12 +106,37 @@ export class KeyExpiry {
     const now = this.#deps.clock.now();
     if (this.#nextExpiryAt <= this.#replica.logTime.now) {
       if (this.#passCutoff === null) this.#schedule();
-      else if (now - this.#lastReadAt >= READ_GAP_MS) this.#refreshLogTime();
       this.#lastReadAt = now;
       // While a snapshot of several shards briefly pauses proposals, log time cannot be written. Keep the reads waiting.
       if (this.#replica.isProposingPaused) this.#delayReadsUntil = now + READ_DELAY_MS_MAX;
     }
     return now < Math.max(this.#delayReadsUntil, this.#refreshDeadline ?? now);
+  }
+
+  /**
+   * True if a key is due and the event loop may have been blocked. The writes of a pass normally keep log time current,
+   * but they stall with the event loop.
+   */
+  get mayLogTimeLag(): boolean {
+    if (this.#nextExpiryAt === NEVER || this.#nextExpiryAt > this.#replica.logTime.now) return false;
+    return this.#deps.clock.now() - this.#lastReadAt >= READ_GAP_MS;
+  }
+
+  /**
+   * Writes log time if it may lag, and makes reads wait for that write. Call this only once for a read, or a busy event
+   * loop would renew the wait indefinitely.
+   */
+  refreshLogTime(): void {
+    if (!this.mayLogTimeLag || this.#refreshDeadline !== null || !this.#replica.isEstablishedLeader) return;
+    const { clock, client } = this.#deps;
+    // Without a pause, `shouldDelayReads` starts a pass, which writes log time. A long pause follows a failed write.
+    const pauseMs = this.#pauseUntil - clock.now();
+    if (this.#passCutoff === null && (pauseMs <= 0 || pauseMs > PASS_DELAY_MS)) return;
+    this.#refreshDeadline = clock.now() + READ_DELAY_MS_MAX;
+    client.send(logTimeFrame(this.#replica.groupId), FRAME.writeReply, () => {
+      this.#refreshDeadline = null;
+      this.#resumeReads();
+    });
   }
 
   /** Writes to the log if any key has a TTL, so that the leader credits the time that the wall clocks gained. */
@@ -167,25 +192,9 @@ export class KeyExpiry {
     this.#writeAndApply(logTimeFrame(this.#replica.groupId));
   }
 
-  /**
-   * Writes log time during a pass, and makes reads wait for it. The pass's own writes normally keep log time current,
-   * but not while the event loop is blocked. Only a gap between reads triggers this, so steady reads are not delayed.
-   */
-  #refreshLogTime(): void {
-    const replica = this.#replica;
-    if (this.#refreshDeadline !== null || !replica.isEstablishedLeader) return;
-    const { clock, client } = this.#deps;
-    this.#refreshDeadline = clock.now() + READ_DELAY_MS_MAX;
-    client.send(logTimeFrame(replica.groupId), FRAME.writeReply, () => {
-      this.#refreshDeadline = null;
-      this.#resumeReads();
-    });
-  }
-
   /** Applies the acknowledged writes without delay, and wakes the replica so that it serves the waiting reads. */
   #resumeReads(): void {
     if (this.#replica.isStopped) return;
-    this.#lastReadAt = this.#deps.clock.now();
     this.#replica.applyNow();
     this.#replica.schedule();
   }

@@ -91,6 +91,6 @@ function canSkipReadIndex({ replica, expiry }: Shard): boolean {
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.
     replica.appliedIndex >= (replica.conf.members.size === 1 ? replica.confIndex : replica.commitIndex) &&
     // If a key's TTL has run out but its deletion is not applied yet, the read must wait.
-    !expiry.shouldDelayReads()
+    !(expiry.mayLogTimeLag || expiry.shouldDelayReads())
   );
 }

@@ -63,6 +63,7 @@ export class ReadQueue {
   readonly #replica: ReplicaHandle;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
+  #isOpenRoundDelayed = false; // whether it has already waited for key expiry
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn, and those that a lease covers
   #confirmed: ReadRound[] = []; // waiting for apply, in index order
   #nextReadId = 1;
@@ -170,7 +171,10 @@ export class ReadQueue {
    */
   requestReadIndex(): void {
     const round = this.#openRound;
-    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#deps.expiry.shouldDelayReads()) return;
+    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX) return;
+    if (!this.#isOpenRoundDelayed) this.#deps.expiry.refreshLogTime();
+    this.#isOpenRoundDelayed = this.#deps.expiry.shouldDelayReads();
+    if (this.#isOpenRoundDelayed) return;
     this.#openRound = null;
     const replica = this.#replica;
     const readId = this.#nextReadId++;
@@ -296,6 +300,7 @@ export class ReadQueue {
     this.#deps.leasedReads.failAll(fail);
     this.#awaitingReadIndex.clear();
     this.#openRound = null;
+    this.#isOpenRoundDelayed = false;
     this.#openStaleRound = null;
     this.#confirmed = [];
   }
