@@ -477,7 +477,17 @@ pub struct CachedBatch {
     pub groups: Vec<u32>,
 }
 
-/// The buffers that the groups' cached records point into, oldest first, and their total capacity.
+impl CachedBatch {
+    /// Returns the approximate memory of the batch. For a single small write, the bookkeeping is
+    /// larger than the record.
+    fn memory_bytes(&self) -> usize {
+        /// This struct, its `Arc`, its list of groups, and the allocator's headers.
+        const OVERHEAD_BYTES: usize = 144;
+        self.bytes.capacity() + OVERHEAD_BYTES
+    }
+}
+
+/// The buffers that the groups' cached records point into, oldest first, and their total memory.
 #[derive(Default)]
 pub struct BatchCache {
     batches: VecDeque<CachedBatch>,
@@ -486,7 +496,7 @@ pub struct BatchCache {
 
 impl BatchCache {
     pub fn push(&mut self, batch: CachedBatch) {
-        self.bytes += batch.bytes.capacity();
+        self.bytes += batch.memory_bytes();
         self.batches.push_back(batch);
     }
 
@@ -495,7 +505,7 @@ impl BatchCache {
         if self.bytes <= bytes_max || self.batches.front()?.wal_seq > durable_seq {
             return None;
         }
-        self.bytes -= self.batches[0].bytes.capacity();
+        self.bytes -= self.batches[0].memory_bytes();
         self.batches.pop_front()
     }
 

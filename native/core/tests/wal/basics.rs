@@ -121,6 +121,16 @@ fn entries_are_readable_before_they_are_durable_and_after_eviction() {
 }
 
 #[test]
+fn the_cache_counts_the_overhead_of_small_batches() {
+    let (batched, unbatched) = (TestWal::new(), TestWal::new());
+    batched.submit(entries(GROUP_1, 1..=4));
+    for index in 1..=4 {
+        unbatched.submit(entry(GROUP_1, index));
+    }
+    assert!(unbatched.status().tail_bytes > batched.status().tail_bytes);
+}
+
+#[test]
 fn a_read_ends_at_its_byte_limit_or_its_last_index() {
     let wal = wal_with_60_entries();
     assert_eq!(
