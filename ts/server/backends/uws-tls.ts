@@ -113,7 +113,7 @@ export class UwsTlsBackend implements HttpBackend {
    */
   #openWs(): void {
     const options = { ...this.#options, host: this.#uws.ipAddress, port: this.port };
-    this.#openingWs = openWsBackend(options, this.#handlers, this.reason).then(
+    this.#openingWs = openWsBackend(options, this.#handlers, this.reason, this.#logger).then(
       (ws) => {
         this.#ws = ws;
         ws.reserveSockets(this.#uws.socketCount);

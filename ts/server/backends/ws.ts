@@ -3,6 +3,7 @@ import { createServer, IncomingMessage, type Server, type ServerResponse } from 
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
+import type { Logger } from '../../base/logger.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import type { RequestMemory } from '../flow-control.js';
@@ -39,9 +40,10 @@ export async function openWsBackend(
   options: BackendOptions,
   handlers: BackendHandlers,
   reason: string,
+  logger: Logger,
 ): Promise<WsBackend> {
   const backend = new WsBackend(options, handlers, reason);
-  await backend.listen();
+  await backend.listen(logger);
   return backend;
 }
 
@@ -120,7 +122,7 @@ export class WsBackend implements HttpBackend {
     this.#listener.maxConnections = Math.max(1, this.#limits.socketsMax - count);
   }
 
-  listen(): Promise<void> {
+  listen(logger: Logger): Promise<void> {
     const { host, port } = this.#options;
     return new Promise((resolve, reject) => {
       const onError = (cause: Error): void => {
@@ -130,6 +132,7 @@ export class WsBackend implements HttpBackend {
       this.#listener.once('error', onError);
       this.#listener.listen({ host, port, exclusive: true }, () => {
         this.#listener.off('error', onError);
+        this.#listener.on('error', (error) => logger.warn('cannot accept a client', { error }));
         this.#acceptConnections();
         resolve();
       });
