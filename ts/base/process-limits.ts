@@ -119,6 +119,18 @@ export function memoryLimitBytes(): number {
   return Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY, Math.floor(unmapped / 2));
 }
 
+/**
+ * Like `process.memoryUsage`, but returns no figures if the process has run out of file descriptors. Reading them needs
+ * one, and such a node must still report its status.
+ */
+export function memoryUsage(): Partial<NodeJS.MemoryUsage> {
+  try {
+    return process.memoryUsage();
+  } catch {
+    return {};
+  }
+}
+
 /** Returns whether the limit is so low that the defaults are scaled down. */
 export function isMemoryScarce(limitBytes = memoryLimitBytes()): boolean {
   return limitBytes < FULL_DEFAULTS_MEMORY_BYTES;

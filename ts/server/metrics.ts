@@ -3,6 +3,7 @@
 import { performance } from 'node:perf_hooks';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
+import { memoryUsage } from '../base/process-limits.js';
 import { VERSION } from '../base/version.js';
 import type { HistogramSnapshot, MetricsSnapshot } from '../kv/status/metrics.js';
 import type { HttpStats } from './http/api.js';
@@ -306,7 +307,7 @@ function writeLogger(out: Exposition, logger: Logger): void {
   out.counter('eraft_log_lines_suppressed_total', 'Log lines suppressed as repeats', logger.suppressed ?? 0);
 }
 
-/** The `process_*` metrics use the standard names of the Prometheus client libraries. */
+/** The `process_*` and `nodejs_*` metrics use the standard names of the Prometheus client libraries. */
 function writeProcess(out: Exposition, metrics: MetricsSnapshot): void {
   const labels = { version: VERSION, nodejs_version: process.versions.node };
   out.labeled('eraft_build_info', 'Always 1; the labels give the versions of eraft and Node.js', 'gauge', [
@@ -327,7 +328,11 @@ function writeProcess(out: Exposition, metrics: MetricsSnapshot): void {
     'Start time of the process, in seconds since the Unix epoch',
     performance.timeOrigin / 1e3,
   );
-  out.gauge('process_resident_memory_bytes', 'Resident memory of the process', process.memoryUsage.rss());
+  const { rss, heapTotal, heapUsed, external } = memoryUsage();
+  out.gauge('process_resident_memory_bytes', 'Resident memory of the process', rss);
+  out.gauge('nodejs_heap_size_total_bytes', 'Size of the JavaScript heap', heapTotal);
+  out.gauge('nodejs_heap_size_used_bytes', 'Used part of the JavaScript heap, including uncollected garbage', heapUsed);
+  out.gauge('nodejs_external_memory_bytes', 'Memory that JavaScript objects hold outside their heap', external);
   const cpuSeconds = (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
   out.counter('process_cpu_seconds_total', 'CPU time of the process', cpuSeconds);
   out.gauge('process_open_fds', 'Open file descriptors', metrics.files?.open);

@@ -2,6 +2,7 @@
 // only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
 import type { Clock } from '../../base/clock.js';
+import { memoryUsage } from '../../base/process-limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { FollowerLag, Vitals } from '../../proto/vitals.js';
@@ -67,7 +68,7 @@ export class VitalSigns {
       startedMs: this.#startedUnixMs,
       uptimeMs: Math.round(sample.at - this.#startedAt),
       cpuMs: Math.round((user + system) / 1000),
-      memoryBytes: residentBytes(),
+      memoryBytes: memoryUsage().rss,
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
       // A histogram of the write latency, from proposal to response.
@@ -135,15 +136,6 @@ export class VitalSigns {
     ]);
     this.#resourceUsage = { files, disk };
     this.#nextPollAt = this.#deps.clock.now() + RESOURCE_POLL_MS;
-  }
-}
-
-/** Reading the figure needs a file descriptor. A node that has none left must still report its status. */
-function residentBytes(): number | undefined {
-  try {
-    return process.memoryUsage.rss();
-  } catch {
-    return undefined;
   }
 }
 

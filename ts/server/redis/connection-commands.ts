@@ -1,4 +1,5 @@
 // Connection and server commands, such as HELLO, AUTH, MULTI, CLIENT, CONFIG and INFO.
+import { memoryUsage } from '../../base/process-limits.js';
 import { VERSION } from '../../base/version.js';
 import { ADMIN, keyPermission, OBSERVE } from '../../kv/auth/access-control.js';
 import type { Command, Commands } from './command.js';
@@ -118,7 +119,7 @@ function info(session: Session, args: Args, stats: RedisStats, nodeId: number, s
       connected_clients: stats.connections,
       blocked_clients: sessions.filter(({ unblock }) => unblock).length,
     },
-    Memory: { used_memory: process.memoryUsage.rss(), maxmemory: 0, maxmemory_policy: 'noeviction' },
+    Memory: { used_memory: memoryUsage().rss ?? 0, maxmemory: 0, maxmemory_policy: 'noeviction' },
     Stats: {
       total_connections_received: stats.opened,
       total_commands_processed: stats.commands,
