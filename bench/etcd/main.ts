@@ -33,7 +33,8 @@ interface EtcdOptions extends CommonOptions, WarmupOptions {
   readonly etcd: EtcdSource;
 }
 
-const IDLE_SECONDS = 5;
+/** V8 occasionally compacts an idle heap. In a short period, one such collection would multiply the result. */
+const IDLE_SECONDS = 45;
 
 export async function main(argv: readonly string[]): Promise<number> {
   const description = 'compare three eraft nodes with three etcd members, with all writes synced';
