@@ -835,5 +835,11 @@ export interface EngineTxnLock {
  */
 export declare function hasSpareCpus(): boolean
 
+/**
+ * Returns the free pages of glibc's heaps to the operating system, on Node's thread pool. Does
+ * nothing with other C libraries.
+ */
+export declare function trimNativeHeap(): Promise<void>
+
 /** Yields the CPU to another runnable thread, if there is one. */
 export declare function yieldCpu(): void

@@ -837,4 +837,5 @@ module.exports.__napiBindingTarget = __napiStampBindingTarget(nativeBinding, __n
 module.exports = nativeBinding
 module.exports.Engine = nativeBinding.Engine
 module.exports.hasSpareCpus = nativeBinding.hasSpareCpus
+module.exports.trimNativeHeap = nativeBinding.trimNativeHeap
 module.exports.yieldCpu = nativeBinding.yieldCpu

@@ -115,6 +115,7 @@ const REQUIREMENTS = {
   'redis/differential': ['redis-server'],
   'redis/packages': ['redis-cli'],
   'server/schemathesis': ['eraft-python'],
+  'storage/heap-trimming': ['Linux'],
   'tls/chains': ['openssl'],
   'test:endurance': ['Linux', 'gcc'],
   'test:mutants': ['git'],

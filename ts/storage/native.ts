@@ -46,6 +46,14 @@ export function loadOsScheduler(): Pick<Addon, 'yieldCpu' | 'hasSpareCpus'> {
 }
 
 /**
+ * Returns the free pages of glibc's heap to the operating system, and does nothing with other C libraries. It runs on
+ * another thread, but locks each arena in turn, so any thread that allocates may have to wait.
+ */
+export function trimNativeHeap(): Promise<void> {
+  return loadAddon().trimNativeHeap();
+}
+
+/**
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
  * native call that throws has had no effect, so the outcome is `not-applied`.
  */

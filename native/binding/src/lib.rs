@@ -10,6 +10,7 @@
 //! `EngineHandle`'s progress callback, a weak threadsafe function. The `code` property of a thrown
 //! error is one of those in `ts/base/errors.ts`. Start reading at `engine.rs`.
 
+pub mod allocator; // public to avoid dead-code warnings
 mod convert;
 pub mod cpu; // public to avoid dead-code warnings
 mod engine;

@@ -19,6 +19,7 @@ import { EXIT, type ExitCode, renderError } from '../exit.js';
 import { escapeForTerminal } from '../io.js';
 import { type LogContext, openLogger } from '../logging.js';
 import { stopSignals } from '../signals.js';
+import { trimHeapPeriodically } from './heap-trimming.js';
 import { waitUntilHostResolves } from './wait-for-dns.js';
 
 /**
@@ -52,6 +53,7 @@ export async function runNode(
   const pollMicros = resolvePollMicros(config);
   const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
   context.node = node.id;
+  trimHeapPeriodically().catch((error) => logger.warn('cannot return freed memory to the operating system', { error }));
   const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
   const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
   logger.info(`${dataState}; serving clients on ${server.address}`, {

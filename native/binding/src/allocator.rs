@@ -1,0 +1,20 @@
+//! Returns freed memory to the operating system. Node.js offers no call for that.
+
+use napi::bindgen_prelude::AsyncTask;
+use napi_derive::napi;
+
+use crate::tasks::Blocking;
+
+/// Returns the free pages of glibc's heaps to the operating system, on Node's thread pool. Does
+/// nothing with other C libraries.
+#[napi(catch_unwind, ts_return_type = "Promise<void>")]
+pub fn trim_native_heap() -> AsyncTask<Blocking<()>> {
+    Blocking::spawn(|| {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        // SAFETY: `malloc_trim` is thread-safe, takes no pointer, and changes no allocated memory.
+        unsafe {
+            libc::malloc_trim(/* bytes to keep */ 0);
+        }
+        Ok(())
+    })
+}
