@@ -1,7 +1,8 @@
 // Tests that memory which is freed between long-lived allocations returns to the operating system.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KiB } from '../../ts/base/limits.js';
+import { KiB, MiB } from '../../ts/base/limits.js';
+import { isTrimSafe } from '../../ts/cli/serve/heap-trimming.js';
 import { trimNativeHeap } from '../../ts/storage/index.js';
 import { collectGarbage } from '../support/garbage.js';
 
@@ -24,4 +25,10 @@ test('trimming releases the memory of a burst, and keeps the buffers that are st
   const releasedBytes = peakBytes - process.memoryUsage.rss();
   assert.ok(releasedBytes > (BUFFER_COUNT * BUFFER_BYTES) / 2, `only ${releasedBytes} bytes were released`);
   for (const buffer of kept) assert.deepEqual(buffer, Buffer.alloc(BUFFER_BYTES, 'x'));
+});
+
+test('a node is not trimmed if it is too large for its election timeout', () => {
+  assert.equal(isTrimSafe(800 * MiB, 1_000), true);
+  assert.equal(isTrimSafe(800 * MiB, 100), false);
+  assert.equal(isTrimSafe(8_000 * MiB, 1_000), false);
 });

@@ -12,19 +12,22 @@ import { trimNativeHeap } from '../../storage/index.js';
 const INTERVAL_FACTOR = 1_000;
 const INTERVAL_MS_MIN = 10_000;
 const INTERVAL_MS_MAX = 60_000;
-/**
- * A larger process is not trimmed, because the delay could cause an election: a badly fragmented heap takes about
- * 100 ms per GiB. Only nodes with enlarged caches reach this size, and bursts are a small part of their memory.
- */
-const RESIDENT_BYTES_MAX = 2_048 * MiB;
+/** The measured time to trim a heap in which every second block of 16 KiB is free. */
+const TRIM_MS_PER_MIB = 0.1;
+const ELECTION_TIMEOUT_FRACTION_MAX = 0.2;
+
+/** Returns whether trimming a process of this size is too brief to cause an election. */
+export function isTrimSafe(residentBytes: number, electionTimeoutMs: number): boolean {
+  return (residentBytes / MiB) * TRIM_MS_PER_MIB <= electionTimeoutMs * ELECTION_TIMEOUT_FRACTION_MAX;
+}
 
 /** Runs until the process exits, and does not keep it alive. */
-export async function trimHeapPeriodically(): Promise<never> {
+export async function trimHeapPeriodically(electionTimeoutMs: number): Promise<never> {
   let intervalMs = INTERVAL_MS_MIN;
   for (;;) {
     await delay(intervalMs, undefined, { ref: false });
     const { rss } = memoryUsage();
-    if (rss === undefined || rss > RESIDENT_BYTES_MAX) continue;
+    if (rss === undefined || !isTrimSafe(rss, electionTimeoutMs)) continue;
     const startedAt = performance.now();
     await trimNativeHeap();
     const durationMs = performance.now() - startedAt;

@@ -53,7 +53,9 @@ export async function runNode(
   const pollMicros = resolvePollMicros(config);
   const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
   context.node = node.id;
-  trimHeapPeriodically().catch((error) => logger.warn('cannot return freed memory to the operating system', { error }));
+  trimHeapPeriodically(config.electionTimeoutMs).catch((error) =>
+    logger.warn('cannot return freed memory to the operating system', { error }),
+  );
   const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
   const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
   logger.info(`${dataState}; serving clients on ${server.address}`, {
