@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
+import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
@@ -53,3 +54,36 @@ test(
       }
     }),
 );
+
+test('a node that has no descriptors left still answers /metrics and INFO', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    const [port, redisPort] = [await freePort(), await freePort()];
+    const flags = ['--listen', `127.0.0.1:${port}`, '--redis-listen', `127.0.0.1:${redisPort}`];
+    const options = { stdio: 'ignore', env: cleanEnvironment() } as const;
+    const node = spawn(process.execPath, [CLI_PATH, 'serve', '--data-dir', dir, ...flags], options);
+    const exited = once(node, 'exit');
+    try {
+      await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: 30_000 });
+      await client.put('k', 'v');
+      const [web, redis] = [await connectRaw(port), await connectRaw(redisPort)];
+      // A response shows that the node has accepted the connection.
+      await exchange(web, 'HEAD /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n');
+      await exchange(redis, 'PING\r\n');
+
+      assert.equal(spawnSync('prlimit', [`--pid=${node.pid}`, '--nofile=3']).status, 0);
+
+      assert.match(await exchange(web, 'GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n'), /^HTTP\/1.1 200/);
+      assert.match(await exchange(redis, 'INFO memory\r\n'), /used_memory:0\b/);
+    } finally {
+      node.kill('SIGKILL');
+      await exited;
+    }
+  }),
+);
+
+/** Sends a request, and returns the first chunk of the response. */
+async function exchange(socket: Socket, request: string): Promise<string> {
+  socket.write(request);
+  const [chunk] = await once(socket, 'data', { signal: AbortSignal.timeout(TEST_TIMEOUT_MS) });
+  return String(chunk);
+}

@@ -2,7 +2,7 @@
 // excess and malformed connections in the same way.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { connect, type Socket } from 'node:net';
+import { connect, Server, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { BackendRequest, BackendResponse, HttpBackend } from '../../ts/server/backends/backend.js';
@@ -12,6 +12,7 @@ import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import {
   type BackendOverrides,
   backendOptions,
+  backendRunner,
   connectRaw,
   deferred,
   HTTP_BACKENDS,
@@ -243,3 +244,13 @@ for (const backendKind of HTTP_BACKENDS) {
     }
   });
 }
+
+test('ws: the server keeps serving after an accept error', (context) => {
+  const listen = context.mock.method(Server.prototype, 'listen');
+  return backendRunner('ws')({ onRequest: RESPOND_OK }, async ({ port }) => {
+    const listener = listen.mock.calls[0]?.this;
+    assert.ok(listener instanceof Server);
+    listener.emit('error', new Error('accept ENOBUFS'));
+    assert.equal((await http(port, '/')).status, 200);
+  });
+});
