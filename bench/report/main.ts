@@ -12,7 +12,7 @@ const STEPS = [...PARTS, 'render'];
 
 export function main(argv: readonly string[]): Promise<number> {
   const description = 'measure eraft and etcd, and regenerate the tables and charts of the benchmarks page';
-  const command = benchCommand('report', description, STEPS, { rounds: 3, seconds: 5 }).addOption(warmupOption());
+  const command = benchCommand('report', description, STEPS, { rounds: 3, seconds: 3 }).addOption(warmupOption());
   return runBench<ReportOptions>(command, argv, async (options, context) => {
     const { only = STEPS, json = RESULTS_FILE } = options;
     const parts = PARTS.filter((part) => only.includes(part));

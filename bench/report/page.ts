@@ -88,9 +88,11 @@ function scaleChart({ scale: { rows } }: Results): string {
 }
 
 function describeConditions(results: Results): string {
-  const distinct = (name: keyof Conditions): string =>
-    [...new Set(PARTS.map((part) => results[part][name]))].join(' or ');
-  const [commit, rounds, seconds] = [distinct('commit'), distinct('rounds'), distinct('seconds')];
+  const distinct = (name: keyof Conditions, parts = [...PARTS]): string =>
+    [...new Set(parts.map((part) => results[part][name]))].join(' or ');
+  // The section on web servers states the fixed length of its own rounds.
+  const otherParts = PARTS.filter((part) => part !== 'servers');
+  const [commit, rounds, seconds] = [distinct('commit'), distinct('rounds'), distinct('seconds', otherParts)];
   const { machine, versions, date } = results.etcd;
   const { cores, cpu, memoryBytes, fileSystem, fdatasyncMs } = machine;
   return [

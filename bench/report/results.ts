@@ -32,7 +32,7 @@ interface Measurements {
   readonly shards: { readonly rows: readonly ShardCountRow[] };
   readonly scale: { readonly rows: readonly ScaleRow[] };
   readonly large: LargeResult;
-  readonly servers: { readonly rows: readonly ServersRow[] };
+  readonly servers: { readonly seconds: number; readonly rows: readonly ServersRow[] };
 }
 
 export type Results = { readonly [P in Part]: Conditions & Measurements[P] };
@@ -53,6 +53,7 @@ const MEASURE: { readonly [P in Part]: (options: ReportOptions, context: BenchCo
   }),
   large: (options, context) => measureLargeDataSet({ ...LARGE_DEFAULTS, ...options }, context),
   servers: async (options, context) => ({
+    seconds: SERVERS_SECONDS,
     rows: await measureBackends(SECURITY_CASES, { ...options, seconds: SERVERS_SECONDS }, context),
   }),
 };
