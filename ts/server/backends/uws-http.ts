@@ -89,6 +89,8 @@ export class UwsBackendResponse implements BackendResponse {
   #isFirstWrite = true;
   /** Fails the reading of the request body. It is separate from `onAborted`, which belongs to the handler. */
   #abortBodyRead: (() => void) | undefined;
+  /** Defined while `deferSend` is in effect. */
+  #deferredSends: Parameters<BackendResponse['send']>[] | undefined;
   #resolveDrained: (() => void) | undefined;
   #resolveFinished: (() => void) | undefined;
   /** Set while a write is waiting for the client to read. */
@@ -111,9 +113,24 @@ export class UwsBackendResponse implements BackendResponse {
     return this.aborted || this.#isHandlerDone;
   }
 
+  /** Keeps the response that is passed to `send` until the returned function is called. */
+  deferSend(): () => void {
+    const sends: Parameters<BackendResponse['send']>[] = [];
+    this.#deferredSends = sends;
+    return () => {
+      this.#deferredSends = undefined;
+      if (sends[0] !== undefined && !this.aborted) this.#sendNow(...sends[0]);
+    };
+  }
+
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
     if (this.#isUnwritable) return;
     this.#isHandlerDone = true;
+    if (this.#deferredSends === undefined) this.#sendNow(status, headers, body);
+    else this.#deferredSends.push([status, headers, body]);
+  }
+
+  #sendNow(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
     const closeConnection = headers.Connection === 'close' || (status === 503 && this.closesIfUnavailable);
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
     if (!this.#isHeadRequest && !closeConnection && bytes.length > 0) {

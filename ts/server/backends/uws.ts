@@ -11,12 +11,14 @@
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
+// - All pipelined requests of a read are delivered at once, so beyond the `TurnBudget`, responses are deferred.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
+import { TurnBudget } from './turn-budget.js';
 import { TlsSendScheduler, UwsConnection } from './uws-connection.js';
 import { UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
 import { LISTEN_EXCLUSIVELY, type Uws, type UwsApp, type UwsRequest, type UwsResponse } from './uws-loader.js';
@@ -63,6 +65,7 @@ export class UwsBackend implements HttpBackend {
   readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
+  readonly #budget = new TurnBudget();
   #listenSocket: unknown;
   #port = 0;
   #closed = false;
@@ -122,13 +125,23 @@ export class UwsBackend implements HttpBackend {
 
   #onRequest(nativeResponse: UwsResponse, nativeRequest: UwsRequest): void {
     const isHead = nativeRequest.getCaseSensitiveMethod() === 'HEAD';
-    const response = new UwsBackendResponse(nativeResponse, isHead, this.#limits.httpIdleMs);
+    const response = this.#createResponse(nativeResponse, isHead);
     const request = new UwsBackendRequest(nativeRequest, nativeResponse, response, this.#bodyCollector);
     request.certificate = this.#certificate;
     response.closesIfUnavailable = request.certificate !== undefined;
     if (request.hasConflictingLengths)
       response.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
     else this.#handlers.onRequest(request, response);
+  }
+
+  /**
+   * The library cannot stop in the middle of a read, but it closes a connection whose next request arrives before the
+   * response. Deferring the response therefore ends a long pipeline, and only delays a client that does not pipeline.
+   */
+  #createResponse(nativeResponse: UwsResponse, isHeadRequest: boolean): UwsBackendResponse {
+    const response = new UwsBackendResponse(nativeResponse, isHeadRequest, this.#limits.httpIdleMs);
+    if (!this.#budget.tryStep()) this.#budget.defer(response.deferSend());
+    return response;
   }
 
   get #certificate(): string | undefined {
@@ -208,7 +221,7 @@ export class UwsBackend implements HttpBackend {
       header: (name) => request.getHeader(name),
     });
     if (rejection !== undefined) {
-      const refusal = new UwsBackendResponse(response, /* isHeadRequest */ false, this.#limits.httpIdleMs);
+      const refusal = this.#createResponse(response, /* isHeadRequest */ false);
       refusal.send(rejection.status, { 'Content-Type': 'text/plain', Connection: 'close' }, rejection.body);
       return;
     }

@@ -52,7 +52,7 @@ export class WsBackendResponse implements BackendResponse {
   readonly #response: ServerResponse;
   readonly #socket: Socket;
   readonly #idleMs: number;
-  readonly #pendingResponses: Set<WsBackendResponse>;
+  readonly #onFinished: () => void;
   /** True once the handler has supplied the whole response. Part of it may still be unsent. */
   #ended = false;
   /** True once the response has been sent completely, or its connection has closed. */
@@ -60,12 +60,11 @@ export class WsBackendResponse implements BackendResponse {
   /** Resolves the pending `drained()` and `finished()` calls. */
   #waiters: (() => void)[] = [];
 
-  /** @param pendingResponses - The socket's unfinished responses. This response removes itself when it finishes. */
-  constructor(socket: Socket, response: ServerResponse, idleMs: number, pendingResponses: Set<WsBackendResponse>) {
+  constructor(socket: Socket, response: ServerResponse, idleMs: number, onFinished: () => void) {
     this.#response = response;
     this.#socket = socket;
     this.#idleMs = idleMs;
-    this.#pendingResponses = pendingResponses;
+    this.#onFinished = onFinished;
     response.on('finish', () => this.finish());
     response.on('close', () => this.finish());
     response.on('drain', () => this.#wakeWaiters());
@@ -148,7 +147,7 @@ export class WsBackendResponse implements BackendResponse {
   finish(): void {
     if (this.#finished) return;
     this.#finished = true;
-    this.#pendingResponses.delete(this);
+    this.#onFinished();
     const { writableFinished, shouldKeepAlive } = this.#response;
     // `writableFinished` does not prove success: Node.js also sets it if the connection was destroyed while the
     // response was being sent. That must have happened if the socket is destroyed although it was a keep-alive

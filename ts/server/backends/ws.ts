@@ -12,7 +12,9 @@ import { HEADER_BYTES_MAX, type ServerLimits } from '../limits.js';
 import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
+import { TurnBudget } from './turn-budget.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
+import { PacedInput } from './ws-input.js';
 
 const HEADER_TIMEOUT_MS = 10_000;
 /** The interval at which node:http checks for requests that have timed out. */
@@ -52,6 +54,13 @@ export function pendingHandshakesMax({ socketsMax }: ServerLimits): number {
   return Math.ceil(socketsMax / 4);
 }
 
+interface HttpConnection {
+  readonly input: PacedInput;
+  readonly pendingResponses: Set<WsBackendResponse>;
+  /** The common name of the client's certificate. It is kept, because reading it costs more than serving a request. */
+  readonly certificate: string | undefined;
+}
+
 export class WsBackend implements HttpBackend {
   readonly kind = 'ws';
   readonly reason: string;
@@ -67,11 +76,9 @@ export class WsBackend implements HttpBackend {
   readonly #http: Server;
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
-  /** The unfinished HTTP responses of each socket. */
-  readonly #pendingResponses = new WeakMap<Socket, Set<WsBackendResponse>>();
+  readonly #httpConnections = new WeakMap<Socket, HttpConnection>();
+  readonly #budget = new TurnBudget();
   readonly #livenessTimer: NodeJS.Timeout;
-  /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
-  readonly #certificateNames = new WeakMap<Socket, string | undefined>();
   #tlsAcceptor: TlsAcceptor | undefined;
   /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
@@ -99,14 +106,7 @@ export class WsBackend implements HttpBackend {
       perMessageDeflate: false,
       maxPayload: options.frameBytesMax,
     });
-    this.#http.on('request', (request, response) => {
-      // Without TLS there is no certificate, so the lookup is skipped.
-      const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
-      handlers.onRequest(
-        new WsBackendRequest(request, this.#bodyCollector, certificate),
-        this.#trackResponse(request.socket, response),
-      );
-    });
+    this.#http.on('request', (request, response) => this.#onRequest(request, response));
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#livenessTimer = setInterval(() => this.#checkLiveness(), (limits.idleSeconds * 1_000) / 2);
     this.#livenessTimer.unref();
@@ -145,14 +145,11 @@ export class WsBackend implements HttpBackend {
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       pendingMax: pendingHandshakesMax(this.#limits),
-      onAccepted: (socket) => {
-        this.#certificateNames.set(socket, authenticatedClientName(socket));
-        this.#http.emit('connection', socket);
-      },
+      onAccepted: (socket) => this.#serveHttp(socket),
       encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
     });
     this.#listener.on('connection', (socket) => {
-      if (tlsAcceptor === undefined) this.#http.emit('connection', socket);
+      if (tlsAcceptor === undefined) this.#serveHttp(socket);
       else tlsAcceptor.accept(socket);
     });
     this.#tlsAcceptor = tlsAcceptor;
@@ -182,32 +179,41 @@ export class WsBackend implements HttpBackend {
     return this.#closed;
   }
 
-  /**
-   * Wraps a response, and finishes it when the socket closes. node:http does not do that for pipelined responses that
-   * are still queued, because they have no socket yet.
-   */
-  #trackResponse(socket: Socket, response: ServerResponse): WsBackendResponse {
-    let pending = this.#pendingResponses.get(socket);
-    if (pending === undefined) {
-      const responses = new Set<WsBackendResponse>();
-      socket.once('close', () => {
-        for (const backendResponse of responses) backendResponse.finish();
-      });
-      this.#pendingResponses.set(socket, responses);
-      pending = responses;
-    }
-    const backendResponse = new WsBackendResponse(socket, response, this.#limits.httpIdleMs, pending);
-    pending.add(backendResponse);
-    return backendResponse;
+  #serveHttp(socket: Socket): void {
+    this.#http.emit('connection', socket);
+    const connection: HttpConnection = {
+      input: new PacedInput(socket, this.#budget),
+      pendingResponses: new Set(),
+      certificate: authenticatedClientName(socket),
+    };
+    this.#httpConnections.set(socket, connection);
+    // node:http does not finish pipelined responses that are still queued, because they have no socket yet.
+    socket.once('close', () => {
+      for (const response of connection.pendingResponses) response.finish();
+    });
+  }
+
+  #onRequest(request: IncomingMessage, nativeResponse: ServerResponse): void {
+    const { socket } = request;
+    const { input, pendingResponses, certificate } = this.#httpConnections.get(socket) as HttpConnection;
+    const response = new WsBackendResponse(socket, nativeResponse, this.#limits.httpIdleMs, () => {
+      pendingResponses.delete(response);
+      input.onResponseFinished();
+    });
+    pendingResponses.add(response);
+    input.onRequest(request);
+    this.#handlers.onRequest(new WsBackendRequest(request, this.#bodyCollector, certificate), response);
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     socket.on('error', () => socket.destroy());
-    if (this.#pendingResponses.get(request.socket)?.size) {
+    const { input, pendingResponses, certificate } = this.#httpConnections.get(request.socket) as HttpConnection;
+    const firstFrames = Buffer.concat([head, input.detach()]);
+    if (pendingResponses.size > 0) {
       socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
       return;
     }
-    const upgrade = new WsBackendRequest(request, this.#bodyCollector, authenticatedClientName(request.socket));
+    const upgrade = new WsBackendRequest(request, this.#bodyCollector, certificate);
     const rejection =
       upgrade.path === this.#options.webSocketPath
         ? this.#handlers.checkUpgrade(upgrade)
@@ -218,7 +224,7 @@ export class WsBackend implements HttpBackend {
       socket.end(formatRejection(rejection), () => socket.destroy());
       return;
     }
-    this.#webSocketServer.handleUpgrade(request, socket, head, (ws) => {
+    this.#webSocketServer.handleUpgrade(request, socket, firstFrames, (ws) => {
       const connection = new WsConnection(ws, socket, upgrade, this.#limits, this.#options.requestMemory);
       this.#connections.add(connection);
       ws.once('close', () => this.#connections.delete(connection));
