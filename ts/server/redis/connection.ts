@@ -13,6 +13,7 @@ import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { authenticatedClientName } from '../../tls/identity.js';
+import { limitSmallRecords } from '../../tls/small-records.js';
 import type { OrderingClass } from './command.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
@@ -103,6 +104,8 @@ export class RedisConnection implements SessionConnection {
   /** Sent after the last reply. */
   #protocolError: Reply | undefined;
   #isPumpScheduled = false;
+  /** True while the client, which has not authenticated, waits for the next event-loop turn. */
+  #isYielding = false;
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
@@ -124,6 +127,7 @@ export class RedisConnection implements SessionConnection {
     this.#logger = logger;
     this.#onMemoryGrowth = onMemoryGrowth;
     this.session = openSession(this);
+    limitSmallRecords(socket, clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => {
       this.session.onBytesReceived(chunk.length);
       if (this.#state === 'open') this.#reader.append(chunk);
@@ -246,16 +250,20 @@ export class RedisConnection implements SessionConnection {
   };
 
   /**
-   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, or because the time
-   * slice is used up.
+   * Parses buffered requests into the queue. Returns true if it stopped because the queue is full, because the time
+   * slice is used up, or to yield to other connections.
    */
   #parseRequests(): boolean {
     try {
       while (this.#state === 'open') {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
         if (this.#reader.memoryBytes > 0 && this.#timeSlicer.isExhausted) return true;
-        const args = this.#reader.next();
+        const isAuthenticated = this.session.caller !== undefined;
+        // The previous request must run first, because it may be the AUTH that lifts the limits.
+        if (!isAuthenticated && (this.#isYielding || this.#queued.length > 0)) return true;
+        const args = this.#reader.next(isAuthenticated);
         if (args === undefined) break;
+        if (!isAuthenticated) this.#yield();
         const parsed = this.#dispatcher.lookUp(args);
         this.#queued.push(parsed);
         if (parsed.command?.ordering === 'write') this.#queuedWriteCount++;
@@ -270,6 +278,15 @@ export class RedisConnection implements SessionConnection {
       this.#readerBytes = this.#reader.memoryBytes;
     }
     return false;
+  }
+
+  /** Allows one request per turn. Each client without a token could otherwise use a whole time slice. */
+  #yield(): void {
+    this.#isYielding = true;
+    this.#clock.endOfTurn(() => {
+      this.#isYielding = false;
+      this.#pump();
+    });
   }
 
   /** Starts queued commands in order, until one of them has to wait. */

@@ -21,6 +21,11 @@ const ARGS_MAX = 2 ** 31 - 1;
 const ARG_BYTES_MAX = 512 * MiB;
 /** The limit on an inline command. */
 const LINE_BYTES_MAX = 64 * KiB;
+/**
+ * The limit on a request before authentication, including the blank lines that precede it. Parsing one request cannot be
+ * interrupted, so this keeps each step of such a client short.
+ */
+const PRE_AUTH_REQUEST_BYTES_MAX = 4 * KiB;
 /** Limits the digits of a length, which leading zeros could otherwise extend forever. */
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
@@ -79,15 +84,17 @@ export class RequestReader {
    *
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
-  next(): Args | undefined {
+  next(isAuthenticated = true): Args | undefined {
+    const endMax = isAuthenticated ? undefined : this.#requestStart + PRE_AUTH_REQUEST_BYTES_MAX;
     while (this.#argsRemaining === undefined) {
+      this.#checkEnd(endMax);
       if (this.#requestStart === this.#buffer.length) {
         // Everything is consumed, so this releases the buffer.
         this.append(EMPTY);
         return undefined;
       }
       if (this.#buffer[this.#requestStart] !== STAR) {
-        const args = this.#readInline();
+        const args = this.#readInline(endMax);
         // Skip blank lines. Return anything else, including undefined for an incomplete line.
         if (args?.length !== 0) return args;
         continue;
@@ -109,9 +116,15 @@ export class RequestReader {
       const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
       if (length === undefined) return undefined;
       this.#validatedEnd += length + 2; // the argument and its CRLF
+      this.#checkEnd(endMax);
       this.#isTooLarge ||= this.#validatedEnd - this.#requestStart > REQUEST_BYTES_MAX;
     }
     return this.#validatedEnd > this.#buffer.length ? undefined : this.#decode();
+  }
+
+  #checkEnd(endMax: number | undefined): void {
+    if (endMax !== undefined && this.#validatedEnd > endMax)
+      throwRedisError(`NOAUTH Authentication required for a request of more than ${PRE_AUTH_REQUEST_BYTES_MAX} bytes.`);
   }
 
   /** Consumes the current request and returns its arguments. They are empty for a request that is too large. */
@@ -142,10 +155,11 @@ export class RequestReader {
     return undefined;
   }
 
-  #readInline(): Args | undefined {
+  #readInline(endMax: number | undefined): Args | undefined {
     const end = this.#buffer.indexOf(LF, this.#validatedEnd);
     this.#validatedEnd = end < 0 ? this.#buffer.length : end + 1;
     if (this.#validatedEnd - this.#requestStart > LINE_BYTES_MAX) throwProtocolError('too big inline request');
+    this.#checkEnd(endMax);
     if (end < 0) return undefined;
     const line = this.#buffer.toString('latin1', this.#requestStart, end);
     this.#requestStart = this.#validatedEnd;
