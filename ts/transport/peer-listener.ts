@@ -30,7 +30,7 @@ export interface PeerListenerOptions {
 }
 
 const JOIN_REQUESTS_MAX = 16;
-const SILENT_TICKS_MAX = 6; // the handshake timeout, in calls to `watchdogTick`
+const HELLO_TICKS_MAX = 6; // the handshake timeout, in calls to `watchdogTick`
 const LISTEN_RETRY_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 500; // how long `close` waits for slow peers to read the last bytes
 
@@ -51,7 +51,8 @@ export class PeerListener {
   readonly #options: PeerListenerOptions;
   readonly #address: HostPort;
   readonly #server: Server;
-  readonly #unauthenticated = new Set<TcpConnection>();
+  /** Maps each connection to its age in watchdog ticks. */
+  readonly #unauthenticated = new Map<TcpConnection, number>();
   readonly #unauthenticatedMax = descriptorShares().peerHandshakes;
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // all open sockets; the server closes only after they have closed
@@ -123,16 +124,18 @@ export class PeerListener {
     };
   }
 
-  /** Called periodically by `TcpNetwork`. Closes unauthenticated connections that have been silent for too long. */
+  /** Called periodically by `TcpNetwork`. Closes connections whose hello is overdue, even if bytes keep arriving. */
   watchdogTick(): void {
-    for (const connection of [...this.#unauthenticated])
-      if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');
+    for (const [connection, ticks] of this.#unauthenticated) {
+      if (ticks < HELLO_TICKS_MAX) this.#unauthenticated.set(connection, ticks + 1);
+      else connection.close('timed out waiting for a hello');
+    }
   }
 
   async close(): Promise<void> {
     this.#closed = true;
     this.#tlsAcceptor?.close();
-    for (const connection of [...this.#unauthenticated, ...this.#joinRequests]) connection.close('closing');
+    for (const connection of [...this.#unauthenticated.keys(), ...this.#joinRequests]) connection.close('closing');
     if (!this.#server.listening) return;
     const forceClose = this.#options.clock.after(CLOSE_TIMEOUT_MS, () => {
       for (const socket of this.#sockets) socket.destroy();
@@ -206,12 +209,14 @@ export class PeerListener {
         connection.close('received an HTTP request');
       } else connection.push(chunk);
     });
-    this.#unauthenticated.add(connection);
+    this.#unauthenticated.set(connection, 0);
   }
 
   #evictIfFull(): void {
     // Unauthenticated sockets are either still in the TLS handshake, or waiting for the hello.
-    const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
+    const awaitingHello = [...this.#unauthenticated.keys()]
+      .map(({ socket }) => socket)
+      .filter(({ destroyed }) => !destroyed);
     const unauthenticated = [...(this.#tlsAcceptor?.pendingSockets ?? []), ...awaitingHello];
     if (unauthenticated.length < this.#unauthenticatedMax) return;
     const byAddress = new Map<string | undefined, Socket[]>();
