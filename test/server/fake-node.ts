@@ -120,6 +120,8 @@ export class FakeNode implements ServedNode, ServedService {
 
   unixMs(): undefined {}
 
+  readonly role = 'leader';
+
   status(): ReturnType<ServedService['status']> {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
   }

@@ -9,6 +9,7 @@ export function parseCredentials(authorization: string, certificate?: string): C
   const [, scheme, token] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? [];
   if (token === undefined) return certificate === undefined ? undefined : { user: '', secret: '', certificate };
   if (scheme?.toLowerCase() === 'bearer') return { user: '', secret: token };
-  const [user = '', ...secretParts] = Buffer.from(token, 'base64').toString().split(':');
-  return { user, secret: secretParts.join(':') };
+  const text = Buffer.from(token, 'base64').toString();
+  const [user = ''] = text.split(':', 1);
+  return { user, secret: text.slice(user.length + 1) };
 }

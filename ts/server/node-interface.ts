@@ -52,6 +52,8 @@ export interface NodeView {
   isShardLeaderless(key: Bytes): boolean;
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
+  /** Equals the role in `status`, which is too expensive for requests that need no token. */
+  readonly role: NodeStatus['role'];
   status(): NodeStatus;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;

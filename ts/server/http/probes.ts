@@ -12,13 +12,12 @@ import { type HttpResponse, jsonResponse, textResponse } from './problem.js';
  * node is still recovering its data at startup, which counts as healthy.
  */
 export function health(node: NodeView | undefined): HttpResponse {
-  const role = node?.status().role;
-  return role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
+  return node?.role === 'failed' ? textResponse(503, 'failed\n') : textResponse(200, 'ok\n');
 }
 
 /** The readiness probe. It succeeds if the node can serve its users; see ts/kv/status/readiness.ts. */
 export function ready(node: NodeView): HttpResponse {
-  const { role } = node.status();
+  const { role } = node;
   // The leader of the Raft group that stores the cluster's metadata. The id is 0 if no leader is known.
   const { id: metaLeaderId } = node.leader;
   const reason = node.notReadyReason;
