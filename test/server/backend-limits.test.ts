@@ -188,13 +188,22 @@ for (const backendKind of HTTP_BACKENDS) {
       await withBackend(handler, runClient, { httpRequestMs: 50 });
     });
 
-    test('HTTP, WebSocket and idle connections count towards the same limit', () =>
+    test('authenticated HTTP and WebSocket connections count towards the same limit, and are not replaced', () =>
       withBackend(
-        RESPOND_OK,
+        (request, response) => {
+          request.onAuthenticated?.();
+          RESPOND_OK(request, response);
+        },
         async (backend) => {
-          const idleSocket = await connectRaw(backend.port);
+          const connectAndAuthenticate = async (): Promise<Socket> => {
+            const socket = await connectRaw(backend.port);
+            socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
+            await readUntil(socket, /ok$/);
+            return socket;
+          };
+          const idleSocket = await connectAndAuthenticate();
           const client = await TestWebSocket.open(backend.port);
-          const otherIdleSocket = await connectRaw(backend.port);
+          const otherIdleSocket = await connectAndAuthenticate();
           const overLimit = await connectRaw(backend.port);
           await once(overLimit.resume(), 'close');
           for (const socket of [idleSocket, otherIdleSocket]) socket.destroy();

@@ -11,7 +11,10 @@ export const HEADER_BYTES_MAX = 32 * 1024;
 export interface ServerLimits {
   /** The limit on WebSocket connections. Further upgrade requests get HTTP 503. Default: 4,096. */
   readonly connectionsMax: number;
-  /** The limit on TCP connections, including idle ones. Further connections are closed immediately. Default: 8,192. */
+  /**
+   * The limit on TCP connections, including idle ones. A further connection replaces the oldest one that has not
+   * authenticated, or is closed if there is none. Default: 8,192.
+   */
   readonly socketsMax: number;
   /**
    * The time that a new client has to send its first valid frame (`hello`) on a WebSocket connection, or to send AUTH

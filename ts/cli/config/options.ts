@@ -416,7 +416,7 @@ export const OPTIONS: readonly ServeOption[] = [
   serverOption(
     'socketsMax',
     positiveInteger,
-    'Maximum open connections of all kinds. Further connections are closed immediately. A low limit on open files lowers this limit too.',
+    'Maximum open connections of all kinds. A further connection replaces the oldest unauthenticated one, or is closed. A low limit on open files lowers this limit too.',
   ),
   serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
   serverOption('bytesInFlightMax', byteSize, 'Maximum bytes of pending requests per connection.'),

@@ -46,6 +46,8 @@ export interface BackendRequest {
   readonly query: string;
   /** The common name of the client's verified certificate, or `CERTIFICATE_NOT_REQUESTED`. */
   readonly certificate?: string | undefined;
+  /** Called if the credentials are valid. The backend then does not close the connection to admit another. */
+  onAuthenticated?(): void;
   /** Returns the header with this lower-case name, or an empty string if it is absent. */
   header(name: string): string;
   /**

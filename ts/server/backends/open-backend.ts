@@ -3,7 +3,6 @@ import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
-import { UwsBackend } from './uws.js';
 import { loadUws, UwsUnusableError } from './uws-loader.js';
 
 /** If uWebSockets.js is unusable at startup, `auto` selects node:http with ws, and `uws` fails. */
@@ -36,12 +35,9 @@ export async function openBackend(
 }
 
 async function openUws(options: BackendOptions, handlers: BackendHandlers, logger: Logger): Promise<HttpBackend> {
-  const { tls } = options;
   const uws = await loadUws();
-  const backend =
-    tls === undefined
-      ? new UwsBackend(uws, options, handlers)
-      : new (await import('./uws-tls.js')).UwsTlsBackend(uws, { ...options, tls }, handlers, logger);
+  const { UwsFallbackBackend } = await import('./uws-fallback.js');
+  const backend = new UwsFallbackBackend(uws, options, handlers, logger);
   await backend.listen();
   return backend;
 }

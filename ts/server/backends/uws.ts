@@ -37,9 +37,9 @@ interface UserData {
   readonly connection: UwsConnection;
 }
 
-/** What the backend needs in order to serve TLS. backends/uws-tls.ts provides it. */
-interface TlsHooks {
-  /** Creates an app with the current certificate. */
+/** Provided by backends/uws-fallback.ts. */
+interface UwsHooks {
+  /** Creates an app, with the current certificate if there is one. */
   createApp(): UwsApp;
   /** Returns true if a client without a token may have a certificate that would authenticate it. */
   mayNeedCertificates(): boolean;
@@ -59,7 +59,7 @@ export class UwsBackend implements HttpBackend {
   #app: UwsApp;
   /** All open apps, including those with an old certificate, and their connection counts. */
   readonly #apps = new Map<UwsApp, { sockets: number }>();
-  readonly #tls: TlsHooks | undefined;
+  readonly #hooks: UwsHooks;
   readonly #sendScheduler: TlsSendScheduler | undefined;
   readonly #options: BackendOptions;
   readonly #limits: ServerLimits;
@@ -70,10 +70,10 @@ export class UwsBackend implements HttpBackend {
   #port = 0;
   #closed = false;
 
-  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, tls?: TlsHooks) {
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, hooks: UwsHooks) {
     this.ipAddress = options.host;
-    this.#tls = tls;
-    this.#sendScheduler = tls && new TlsSendScheduler();
+    this.#hooks = hooks;
+    this.#sendScheduler = options.tls && new TlsSendScheduler();
     this.#uws = uws;
     const { limits } = options;
     this.#options = options;
@@ -85,7 +85,7 @@ export class UwsBackend implements HttpBackend {
 
   #newApp(): UwsApp {
     const [uws, options, limits, handlers] = [this.#uws, this.#options, this.#limits, this.#handlers];
-    const app = this.#tls?.createApp() ?? uws.App();
+    const app = this.#hooks.createApp();
     const appStats = { sockets: 0 };
     this.#apps.set(app, appStats);
     const onSocketChange = (response: UwsResponse, change: number): void => {
@@ -145,7 +145,7 @@ export class UwsBackend implements HttpBackend {
   }
 
   get #certificate(): string | undefined {
-    return this.#tls?.mayNeedCertificates() ? CERTIFICATE_NOT_REQUESTED : undefined;
+    return this.#hooks.mayNeedCertificates() ? CERTIFICATE_NOT_REQUESTED : undefined;
   }
 
   get port(): number {
@@ -210,7 +210,7 @@ export class UwsBackend implements HttpBackend {
   #countSockets(appStats: { sockets: number }, change: number): void {
     appStats.sockets += change;
     this.socketCount += change;
-    this.#tls?.onSocketCountChange();
+    this.#hooks.onSocketCountChange();
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {

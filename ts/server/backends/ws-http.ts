@@ -12,6 +12,7 @@ export class WsBackendRequest implements BackendRequest {
   readonly query: string;
   /** The common name of the client's verified TLS certificate. */
   readonly certificate: string | undefined;
+  onAuthenticated?: () => void;
   readonly #request: IncomingMessage;
   readonly #bodyCollector: BodyCollector;
 

@@ -20,6 +20,7 @@ const EMPTY = Buffer.alloc(0);
 export class PacedInput {
   readonly #socket: Socket;
   readonly #budget: TurnBudget;
+  readonly #onBacklog: () => void;
   /** The 'data' listeners of node:http. */
   readonly #parsers: ((bytes: Buffer) => void)[];
   #state: 'reading' | 'awaiting-turn' | 'awaiting-response' | 'detached' = 'reading';
@@ -30,8 +31,12 @@ export class PacedInput {
   /** A lower bound on the bytes that remain of a body with a Content-Length. */
   #bodyBytes = 0;
 
-  /** @param socket - A socket that node:http has just received. */
-  constructor(socket: Socket, budget: TurnBudget) {
+  /**
+   * @param socket - A socket that node:http has just received.
+   * @param onBacklog - Called whenever input has to wait.
+   */
+  constructor(socket: Socket, budget: TurnBudget, onBacklog: () => void) {
+    this.#onBacklog = onBacklog;
     this.#socket = socket;
     this.#budget = budget;
     this.#parsers = socket.listeners('data') as ((bytes: Buffer) => void)[];
@@ -64,8 +69,10 @@ export class PacedInput {
     this.#unparsed = chunk;
     // node:http also pauses the socket, and then resumes it itself. It must get no input in between.
     while (this.#unparsed.length > 0 && !socket.destroyed && !socket.isPaused() && this.#tryBeginStep()) this.#step();
-    if (this.#unparsed.length > 0 && !socket.destroyed) socket.pause().unshift(this.#unparsed);
+    if (this.#unparsed.length === 0 || socket.destroyed) return;
+    socket.pause().unshift(this.#unparsed);
     this.#unparsed = EMPTY;
+    this.#onBacklog();
   };
 
   /** If the connection has to wait, arranges for it to be resumed, and returns false. */

@@ -13,6 +13,7 @@ import type { BackendHandlers, BackendOptions, BackendSocket, ConnectionEvents, 
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
 import { TurnBudget } from './turn-budget.js';
+import { UnauthenticatedSockets } from './unauthenticated-sockets.js';
 import { WsBackendRequest, WsBackendResponse } from './ws-http.js';
 import { PacedInput } from './ws-input.js';
 
@@ -77,8 +78,12 @@ export class WsBackend implements HttpBackend {
   readonly #webSocketServer: WebSocketServer;
   readonly #connections = new Set<WsConnection>();
   readonly #httpConnections = new WeakMap<Socket, HttpConnection>();
+  readonly #unauthenticated = new UnauthenticatedSockets();
   readonly #budget = new TurnBudget();
   readonly #livenessTimer: NodeJS.Timeout;
+  #socketCount = 0;
+  /** The sockets that another backend has open on this port. */
+  #reservedSockets = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
   /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
@@ -99,7 +104,6 @@ export class WsBackend implements HttpBackend {
       keepAliveTimeout: limits.httpIdleMs,
       connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
     });
-    this.#listener.maxConnections = limits.socketsMax;
     this.#webSocketServer = new WebSocketServer({
       noServer: true,
       clientTracking: false,
@@ -118,8 +122,7 @@ export class WsBackend implements HttpBackend {
 
   /** Counts the sockets that another backend has open on this port against `socketsMax`. */
   reserveSockets(count: number): void {
-    // Node.js 20 treats a limit of zero as no limit.
-    this.#listener.maxConnections = Math.max(1, this.#limits.socketsMax - count);
+    this.#reservedSockets = count;
   }
 
   listen(logger: Logger): Promise<void> {
@@ -149,10 +152,22 @@ export class WsBackend implements HttpBackend {
       encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
     });
     this.#listener.on('connection', (socket) => {
-      if (tlsAcceptor === undefined) this.#serveHttp(socket);
+      if (!this.#tryAdmit(socket)) socket.destroy();
+      else if (tlsAcceptor === undefined) this.#serveHttp(socket);
       else tlsAcceptor.accept(socket);
     });
     this.#tlsAcceptor = tlsAcceptor;
+  }
+
+  /** Counts a new socket against `socketsMax`. At the limit, it replaces the oldest one that has not authenticated. */
+  #tryAdmit(socket: Socket): boolean {
+    const isFull = this.#socketCount + this.#reservedSockets >= this.#limits.socketsMax;
+    if (isFull && !this.#unauthenticated.closeOldest()) return false;
+    this.#socketCount += 1;
+    socket.once('close', () => {
+      this.#socketCount -= 1;
+    });
+    return true;
   }
 
   stopListening(): void {
@@ -182,13 +197,15 @@ export class WsBackend implements HttpBackend {
   #serveHttp(socket: Socket): void {
     this.#http.emit('connection', socket);
     const connection: HttpConnection = {
-      input: new PacedInput(socket, this.#budget),
+      input: new PacedInput(socket, this.#budget, () => this.#unauthenticated.onBacklog(socket)),
       pendingResponses: new Set(),
       certificate: authenticatedClientName(socket),
     };
     this.#httpConnections.set(socket, connection);
-    // node:http does not finish pipelined responses that are still queued, because they have no socket yet.
+    this.#unauthenticated.add(socket);
     socket.once('close', () => {
+      this.#unauthenticated.delete(socket);
+      // node:http does not finish pipelined responses that are still queued, because they have no socket yet.
       for (const response of connection.pendingResponses) response.finish();
     });
   }
@@ -202,7 +219,9 @@ export class WsBackend implements HttpBackend {
     });
     pendingResponses.add(response);
     input.onRequest(request);
-    this.#handlers.onRequest(new WsBackendRequest(request, this.#bodyCollector, certificate), response);
+    const backendRequest = new WsBackendRequest(request, this.#bodyCollector, certificate);
+    backendRequest.onAuthenticated = () => this.#unauthenticated.delete(socket);
+    this.#handlers.onRequest(backendRequest, response);
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
@@ -224,6 +243,7 @@ export class WsBackend implements HttpBackend {
       socket.end(formatRejection(rejection), () => socket.destroy());
       return;
     }
+    this.#unauthenticated.delete(request.socket);
     this.#webSocketServer.handleUpgrade(request, socket, firstFrames, (ws) => {
       const connection = new WsConnection(ws, socket, upgrade, this.#limits, this.#options.requestMemory);
       this.#connections.add(connection);

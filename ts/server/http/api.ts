@@ -185,8 +185,10 @@ export class HttpApi {
       const closeHeader = this.closing.aborted ? { Connection: 'close' } : {};
       response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
       // Until the client has read the body, it counts against the memory limit for responses. If that limit is reached,
-      // the callback disconnects a stalled client.
-      this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
+      // the callback disconnects a stalled client. All clients share one copy of each console file, and counting those
+      // would let clients without a token exhaust the limit.
+      if (!this.#consoleFiles.has(request.path))
+        this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
     }
     await response.finished();
     this.#responseMemory.release(response);
@@ -220,6 +222,7 @@ export class HttpApi {
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
     const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
+    request.onAuthenticated?.();
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;

@@ -1,13 +1,12 @@
-// Serves TLS with uWebSockets.js, and falls back to the `ws` backend as soon as the node needs something that the
-// library lacks. `ws` then accepts all new connections until the server closes. Existing connections stay open.
+// Serves with uWebSockets.js, and falls back to the `ws` backend as soon as the node needs something that the library
+// lacks. `ws` then accepts all new connections until the server closes. Existing connections stay open.
 //
 // There are three such cases:
 // - A user may authenticate with a certificate. The library does not reveal client certificates, so it requests none.
-// - Many connections may be stalled in their handshake. `ws` closes the oldest of them to admit new clients, whereas the
-//   library cannot identify them, and would let them take all sockets.
+// - Many connections may be stalled in their handshake, or may never authenticate. `ws` closes the oldest of them to
+//   admit new clients, whereas the library cannot identify them, and would let them take all sockets.
 // - The library cannot use a reloaded certificate.
 import type { Logger } from '../../base/logger.js';
-import type { TlsContext } from '../../tls/tls.js';
 import type { BackendHandlers, BackendKind, BackendOptions, HttpBackend } from './backend.js';
 import { UwsBackend } from './uws.js';
 import type { Uws } from './uws-loader.js';
@@ -15,13 +14,13 @@ import { createTlsApp } from './uws-tls-app.js';
 import { openWsBackend, pendingHandshakesMax, type WsBackend } from './ws.js';
 
 const LISTEN_RETRY_MS = 1_000;
+/** Without TLS, `ws` takes over while this share of `socketsMax` is still free for its connections. */
+const FALLBACK_SOCKET_SHARE = 1 / 16;
 
-type TlsBackendOptions = BackendOptions & { readonly tls: TlsContext };
-
-export class UwsTlsBackend implements HttpBackend {
+export class UwsFallbackBackend implements HttpBackend {
   kind: BackendKind = 'uws';
   reason: string;
-  readonly #options: TlsBackendOptions;
+  readonly #options: BackendOptions;
   readonly #handlers: BackendHandlers;
   readonly #logger: Logger;
   readonly #uws: UwsBackend;
@@ -33,12 +32,13 @@ export class UwsTlsBackend implements HttpBackend {
   #isStopped = false;
 
   /** @throws UwsUnusableError if the library does not support the TLS settings. */
-  constructor(uws: Uws, options: TlsBackendOptions, handlers: BackendHandlers, logger: Logger) {
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, logger: Logger) {
     this.#options = options;
     this.#handlers = handlers;
     this.#logger = logger;
+    const { tls } = options;
     this.#uws = new UwsBackend(uws, options, handlers, {
-      createApp: () => createTlsApp(uws, options.tls),
+      createApp: () => (tls === undefined ? uws.App() : createTlsApp(uws, tls)),
       mayNeedCertificates: () => this.#hasCertificateUsers !== false,
       onSocketCountChange: () => this.#onSocketCountChange(),
     });
@@ -51,15 +51,15 @@ export class UwsTlsBackend implements HttpBackend {
 
   async listen(): Promise<void> {
     const { tls } = this.#options;
-    const { credentials } = tls;
+    const credentials = tls?.credentials;
     await this.#uws.listen();
-    this.#stopWatchingTls = tls.watch(() => this.#reloadCertificate());
-    if (tls.credentials !== credentials) this.#reloadCertificate();
+    this.#stopWatchingTls = tls?.watch(() => this.#reloadCertificate());
+    if (tls?.credentials !== credentials) this.#reloadCertificate();
   }
 
   setHasCertificateUsers(hasUsers: boolean | undefined): void {
     // Without a CA, no backend accepts client certificates.
-    this.#hasCertificateUsers = this.#options.tls.hasCa && hasUsers;
+    this.#hasCertificateUsers = this.#options.tls?.hasCa === true && hasUsers;
     if (this.#hasCertificateUsers)
       this.#fallBack('a user may authenticate with a certificate, which uWebSockets.js cannot read');
   }
@@ -90,10 +90,16 @@ export class UwsTlsBackend implements HttpBackend {
     const { socketCount, webSocketCount } = this.#uws;
     this.#ws?.reserveSockets(socketCount);
     // The library does not report the end of a handshake, so only WebSocket connections are known to be past it.
-    const pendingMax = pendingHandshakesMax(this.#options.limits);
-    if (socketCount - webSocketCount > pendingMax)
+    const { limits, tls } = this.#options;
+    const pendingMax = pendingHandshakesMax(limits);
+    if (socketCount - webSocketCount <= pendingMax) return;
+    if (tls !== undefined)
       this.#fallBack(
         `more than ${pendingMax} HTTP connections or TLS handshakes were open, and uWebSockets.js cannot limit handshakes`,
+      );
+    else if (limits.socketsMax - socketCount <= Math.ceil(limits.socketsMax * FALLBACK_SOCKET_SHARE))
+      this.#fallBack(
+        `${socketCount} of ${limits.socketsMax} connections were open, and uWebSockets.js cannot close those without a token`,
       );
   }
 

@@ -1,0 +1,42 @@
+import type { Socket } from 'node:net';
+import { limitSmallRecords } from '../../tls/small-records.js';
+
+/** Each of these sockets can hold two reads of 64 KiB, and the responses to its pipelined requests. */
+export const BACKLOGGED_SOCKETS_MAX = 256;
+
+/**
+ * The HTTP connections on which no request has had valid credentials. Anyone can open them, so they are closed first
+ * when room is needed. A real client authenticates with its first request, and is unlikely to become the oldest.
+ */
+export class UnauthenticatedSockets {
+  /** Both sets are ordered from oldest to newest. */
+  readonly #all = new Set<Socket>();
+  /** The sockets that have sent input faster than it was parsed. */
+  readonly #backlogged = new Set<Socket>();
+
+  add(socket: Socket): void {
+    this.#all.add(socket);
+    limitSmallRecords(socket, { endOfTurn: setImmediate }, () => !this.#all.has(socket));
+  }
+
+  /** Called when the socket has authenticated or closed. */
+  delete(socket: Socket): void {
+    if (this.#all.delete(socket)) this.#backlogged.delete(socket);
+  }
+
+  onBacklog(socket: Socket): void {
+    if (this.#all.has(socket) && this.#backlogged.add(socket).size > BACKLOGGED_SOCKETS_MAX)
+      this.#closeFirst(this.#backlogged);
+  }
+
+  /** Returns false if there is no socket to close. */
+  closeOldest(): boolean {
+    return this.#closeFirst(this.#all);
+  }
+
+  #closeFirst([oldest]: Set<Socket>): boolean {
+    if (oldest === undefined) return false;
+    this.delete(oldest.destroy());
+    return true;
+  }
+}
