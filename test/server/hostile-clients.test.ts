@@ -1,0 +1,398 @@
+// Runs one table of clients without a token against every listener of a node, on both web servers, with and without
+// TLS. The node shares this process, so its work is counted per event-loop turn instead of being timed.
+import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { connect, type Socket } from 'node:net';
+import { join } from 'node:path';
+import { Duplex } from 'node:stream';
+import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { connect as connectTls, createSecureContext } from 'node:tls';
+import { KiB, MiB } from '../../ts/base/limits.js';
+import { KvNode } from '../../ts/kv/kv-node.js';
+import { encodePeerFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
+import type { BackendKind } from '../../ts/server/backends/backend.js';
+import { STEPS_PER_TURN } from '../../ts/server/backends/turn-budget.js';
+import { BACKLOGGED_SOCKETS_MAX } from '../../ts/server/backends/unauthenticated-sockets.js';
+import { PIPELINED_REQUESTS_MAX } from '../../ts/server/backends/ws-input.js';
+import { HttpApi } from '../../ts/server/http/api.js';
+import { Dispatcher } from '../../ts/server/redis/dispatch.js';
+import { Server, type ServerLimits } from '../../ts/server/server.js';
+import { loadTls } from '../../ts/tls/load.js';
+import { SMALL_RECORDS_MAX } from '../../ts/tls/small-records.js';
+import type { TlsContext } from '../../ts/tls/tls.js';
+import { parseHostPort } from '../../ts/transport/address.js';
+import { ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../support/access-control.js';
+import { ca, issueNodeCert, writePemFiles } from '../support/certificates.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
+import { HTTP_BACKENDS } from '../support/http.js';
+import { freePort } from '../support/ports.js';
+
+type Listener = 'http' | 'redis' | 'peer';
+
+interface Setup {
+  readonly server: BackendKind;
+  readonly hasTls: boolean;
+}
+
+interface HostileClient {
+  readonly name: string;
+  readonly listener: Listener;
+  /** Runs on each connection. The client reads its responses unless this pauses the socket. */
+  readonly attack: (socket: Socket) => unknown;
+  /** Default: 4. */
+  readonly connections?: number;
+  /** The number of connections that the node must close. Default: 0. */
+  readonly closedMin?: number;
+  readonly limits?: Partial<ServerLimits>;
+  /** `attack` gets a plain socket, even if the node requires TLS. */
+  readonly skipsTls?: boolean;
+  readonly appliesTo?: (setup: Setup) => boolean;
+}
+
+const host = '127.0.0.1';
+const pems = await issueNodeCert(1);
+const secureContext = createSecureContext({ ca });
+
+const request = (target: string, ...headers: string[]): string =>
+  [`${target} HTTP/1.1`, `Host: ${host}`, ...headers, '', ''].join('\r\n');
+const AUTHORIZATION = `Authorization: Bearer ${ROOT_TOKEN}`;
+const HEALTH = request('GET /health');
+const CHUNKED = request('PUT /v1/kv/a', 'Transfer-Encoding: chunked');
+const UPGRADE = request(
+  'GET /v1/ws',
+  ...['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13'],
+  `Sec-WebSocket-Key: ${'A'.repeat(22)}==`,
+);
+
+/** Sends `prefix`, and then repeats `unit`, all in one write. */
+function flood(unit: string, prefix = '', bytes = MiB): HostileClient['attack'] {
+  return (socket) => socket.write(prefix + unit.repeat(Math.ceil(bytes / unit.length)), 'latin1');
+}
+
+/** Sends one byte in every 1,000 turns, so that the connection is never silent for long. */
+async function trickle(socket: Socket, input: Uint8Array): Promise<void> {
+  for (const byte of input) {
+    socket.write(Uint8Array.of(byte));
+    for (let i = 0; i < 1_000 && socket.writable; i++) await nextTurn();
+  }
+}
+
+/** Starts TLS on a plain socket, and sends many records of one byte in one write. */
+async function sendSmallRecords(socket: Socket, prefix: string): Promise<void> {
+  const transport = new Duplex({
+    read: () => undefined,
+    write: (bytes, _, done) => {
+      socket.write(bytes);
+      done();
+    },
+  });
+  socket.on('data', (bytes) => transport.push(bytes));
+  const tls = connectTls({ socket: transport, host, secureContext }).on('error', () => undefined);
+  await new Promise((done) => tls.write(prefix, done));
+  socket.cork();
+  for (let i = 0; i <= SMALL_RECORDS_MAX; i++) await new Promise((done) => tls.write('a', done));
+  socket.uncork();
+}
+
+const PIPELINED_REQUESTS: Readonly<Record<string, string>> = {
+  'GET /health': HEALTH,
+  'HEAD /health': request('HEAD /health'),
+  'GET /ready': request('GET /ready'),
+  'a console file': request('GET /console.js'),
+  'GET /metrics': request('GET /metrics'),
+  'a wrong token': request('GET /v1/openapi.json', 'Authorization: Bearer wrong'),
+  'an unknown path': request('GET /unknown'),
+  OPTIONS: request('OPTIONS /v1/kv'),
+  'another origin': request('GET /health', 'Origin: http://example.com'),
+  'small bodies': `${request('PUT /v1/kv/a', 'Content-Length: 1')}a`,
+  'Expect: 100-continue': request('GET /health', 'Expect: 100-continue'),
+  'an unknown expectation': request('GET /health', 'Expect: other'),
+  'no Host header': 'GET /health HTTP/1.1\r\n\r\n',
+  'WebSocket upgrades': UPGRADE,
+};
+
+const REDIS_FLOODS: Readonly<Record<string, string>> = {
+  PING: 'PING\r\n',
+  HELLO: 'HELLO 3\r\n',
+  RESET: 'RESET\r\n',
+  'a wrong AUTH': 'AUTH wrong\r\n',
+  'an unknown command': 'a\n',
+};
+
+function pipeliners(listener: Listener, inputs: Readonly<Record<string, string>>, bytes?: number): HostileClient[] {
+  return Object.entries(inputs).map(([name, unit]) => ({
+    name: `pipelines ${name}`,
+    listener,
+    attack: flood(unit, '', bytes),
+  }));
+}
+
+function withoutReading({ name, listener, attack }: HostileClient): HostileClient {
+  return { name: `${name} without reading`, listener, attack: (socket) => attack(socket.pause()) };
+}
+
+const FEW_SOCKETS = { socketsMax: 32, connectionsMax: 8, redisConnectionsMax: 32 };
+const MORE_THAN_FIT = { connections: 80, closedMin: 8, limits: FEW_SOCKETS };
+const withTls = ({ hasTls }: Setup): boolean => hasTls;
+
+const HOSTILE_CLIENTS: readonly HostileClient[] = [
+  ...pipeliners('http', PIPELINED_REQUESTS),
+  ...pipeliners('http', { 'GET /health': HEALTH, 'a console file': request('GET /console.js') }).map(withoutReading),
+  { name: 'pipelines on 80 connections', listener: 'http', attack: flood(HEALTH, '', 128 * KiB), connections: 80 },
+  {
+    name: 'pipelines on more connections than may have a backlog',
+    listener: 'http',
+    attack: flood(HEALTH, '', 64 * KiB),
+    connections: BACKLOGGED_SOCKETS_MAX + 8,
+    closedMin: 8,
+    appliesTo: ({ server, hasTls }) => server === 'ws' && !hasTls, // uWebSockets.js keeps no backlog
+  },
+  { name: 'sends tiny chunks', listener: 'http', attack: flood('1\r\na\r\n', CHUNKED) },
+  { name: 'sends chunk extensions', listener: 'http', attack: flood(`1;${'a'.repeat(8_000)}\r\na\r\n`, CHUNKED) },
+  { name: 'sends blank lines', listener: 'http', attack: flood('\r\n', HEALTH) },
+  { name: 'sends endless headers', listener: 'http', attack: flood('a: b\r\n', 'GET / HTTP/1.1\r\n'), closedMin: 4 },
+  { name: 'sends pings after an upgrade', listener: 'http', attack: flood('\x89\x80\0\0\0\0', UPGRADE), closedMin: 4 },
+  { name: 'never ends its headers', listener: 'http', attack: (socket) => socket.write('GET /'), ...MORE_THAN_FIT },
+  { name: 'stays after a request', listener: 'http', attack: (socket) => socket.write(HEALTH), ...MORE_THAN_FIT },
+  {
+    name: 'sends one byte per TLS record',
+    listener: 'http',
+    attack: (socket) => sendSmallRecords(socket, request('PUT /v1/kv/a', 'Content-Length: 1000000')),
+    skipsTls: true,
+    closedMin: 4,
+    // uWebSockets.js joins the records without calling JavaScript.
+    appliesTo: ({ server, hasTls }) => hasTls && server === 'ws',
+  },
+
+  ...pipeliners('redis', REDIS_FLOODS, 100 * KiB),
+  ...pipeliners('redis', { PING: 'PING\r\n' }, 100 * KiB).map(withoutReading),
+  { name: 'sends blank lines', listener: 'redis', attack: flood(' \n', '', 100 * KiB), closedMin: 4 },
+  { name: 'sends empty arrays', listener: 'redis', attack: flood('*0\r\n', '', 100 * KiB), closedMin: 4 },
+  { name: 'sends a long inline command', listener: 'redis', attack: flood('a ', '', 60 * KiB), closedMin: 4 },
+  {
+    name: 'sends a huge array',
+    listener: 'redis',
+    attack: flood('$0\r\n\r\n', '*99999999\r\n', 100 * KiB),
+    closedMin: 4,
+  },
+  { name: 'sends a huge argument', listener: 'redis', attack: flood('a', '*1\r\n$99999999\r\n'), closedMin: 4 },
+  {
+    name: 'sends one byte per TLS record',
+    listener: 'redis',
+    attack: (socket) => sendSmallRecords(socket, 'PING '),
+    skipsTls: true,
+    closedMin: 4,
+    appliesTo: withTls,
+  },
+
+  { name: 'sends garbage', listener: 'peer', attack: flood('x'), closedMin: 4, appliesTo: ({ hasTls }) => !hasTls },
+  { name: 'has no certificate', listener: 'peer', attack: flood('x'), appliesTo: withTls },
+  {
+    name: 'sends its hello slowly',
+    listener: 'peer',
+    attack: (socket) => trickle(socket, encodePeerFrame(PEER_FRAME.hello, new Uint8Array(4_000)).subarray(0, -1)),
+    closedMin: 4,
+    appliesTo: ({ hasTls }) => !hasTls,
+  },
+
+  ...(['http', 'redis', 'peer'] as const).flatMap((listener): HostileClient[] => [
+    { name: 'sends nothing', listener, attack: () => undefined, skipsTls: true, ...MORE_THAN_FIT },
+    { name: 'floods in plain text', listener, attack: flood('x'), skipsTls: true, appliesTo: withTls },
+  ]),
+];
+
+/** The Redis and peer ports do not involve the web server, so one of the two is enough for them. */
+function clientsFor(setup: Setup): HostileClient[] {
+  return HOSTILE_CLIENTS.filter(
+    ({ listener, appliesTo }) => (listener === 'http' || setup.server === 'ws') && (appliesTo?.(setup) ?? true),
+  );
+}
+
+const { handleRequest } = HttpApi.prototype;
+const { lookUp } = Dispatcher.prototype;
+
+/** Records the most that the node has done in one turn, and the most that it has held. */
+class WorkMonitor implements Disposable {
+  requestsPerTurnMax = 0;
+  /** For one socket. Those of uWebSockets.js are not visible. */
+  bytesPerTurnMax = 0;
+  unfinishedResponsesMax = 0;
+  #requests = 0;
+  readonly #bytesRead = new Map<Socket, number>();
+  #immediate = setImmediate(() => this.#onTurnEnd());
+
+  constructor() {
+    const monitor = this;
+    // `mock.method` would record a stack trace for each call, which costs more than the request.
+    HttpApi.prototype.handleRequest = function (...args) {
+      handleRequest.apply(this, args);
+      monitor.#requests += 1;
+      monitor.unfinishedResponsesMax = Math.max(monitor.unfinishedResponsesMax, this.stats.inFlight.value);
+    };
+    Dispatcher.prototype.lookUp = function (args) {
+      monitor.#requests += 1;
+      return lookUp.call(this, args);
+    };
+    subscribe('net.server.socket', this.#onSocket);
+  }
+
+  readonly #onSocket = (message: unknown): void => void this.#bytesRead.set((message as { socket: Socket }).socket, 0);
+
+  #onTurnEnd(): void {
+    this.requestsPerTurnMax = Math.max(this.requestsPerTurnMax, this.#requests);
+    this.#requests = 0;
+    for (const [socket, previous] of this.#bytesRead) {
+      this.bytesPerTurnMax = Math.max(this.bytesPerTurnMax, socket.bytesRead - previous);
+      this.#bytesRead.set(socket, socket.bytesRead);
+    }
+    this.#immediate = setImmediate(() => this.#onTurnEnd());
+  }
+
+  [Symbol.dispose](): void {
+    clearImmediate(this.#immediate);
+    unsubscribe('net.server.socket', this.#onSocket);
+    HttpApi.prototype.handleRequest = handleRequest;
+    Dispatcher.prototype.lookUp = lookUp;
+  }
+}
+
+/** Resolves once the connection is established or has failed. */
+type Dial = (listener: Listener, skipsTls?: boolean) => Promise<Socket>;
+
+interface TestNode {
+  readonly node: KvNode;
+  readonly tls: TlsContext | undefined;
+  readonly peerPort: number;
+}
+
+async function openNode(dir: string, hasTls: boolean): Promise<TestNode> {
+  const tls = hasTls ? await loadTls(await writePemFiles(join(dir, 'tls'), pems), { hasPeers: true }) : undefined;
+  const peerPort = await freePort();
+  const listener = { peerListen: `${host}:${peerPort}`, tls, auth: true, rootToken: ROOT_TOKEN };
+  const node = await KvNode.open({ ...SMALL_STORE_OPTIONS, dir: join(dir, 'data'), ...listener });
+  await node.ready(TEST_TIMEOUT_MS);
+  return { node, tls, peerPort };
+}
+
+/** Each test has its own server, because a client can make it change from uWebSockets.js to `ws`. */
+async function withServer(
+  { node, tls, peerPort }: TestNode,
+  kind: BackendKind,
+  overrides: Partial<ServerLimits> | undefined,
+  body: (dial: Dial) => Promise<void>,
+): Promise<void> {
+  // The long timeouts leave it to the other limits to close connections.
+  const limits = { handshakeMs: 3_600_000, httpIdleMs: 3_600_000, drainMs: 1, ...overrides };
+  await using server = await Server.listen({ server: kind, tls, limits, redis: { listen: { host, port: 0 } } });
+  server.serve(node);
+  const ports = { http: server.port, redis: parseHostPort(server.redisAddress ?? '').port, peer: peerPort };
+  const sockets: Socket[] = [];
+  try {
+    await body((listener, skipsTls = false) => {
+      const options = { host, port: ports[listener], secureContext };
+      const usesTls = tls !== undefined && !skipsTls;
+      const socket = usesTls ? connectTls(options) : connect(options);
+      sockets.push(socket.on('error', () => undefined));
+      return new Promise((resolve) => {
+        for (const event of [usesTls ? 'secureConnect' : 'connect', 'close']) socket.once(event, () => resolve(socket));
+      });
+    });
+  } finally {
+    for (const socket of sockets) socket.destroy();
+  }
+}
+
+/** Returns what the node has sent once that matches `end`, or the connection has closed. */
+function exchange(socket: Socket, input: string, end: RegExp): Promise<string> {
+  let text = '';
+  return new Promise<string>((resolve) => {
+    socket.on('data', (chunk: Buffer) => {
+      text += chunk.toString('latin1');
+      if (end.test(text)) resolve(text);
+    });
+    if (socket.destroyed) resolve(text);
+    socket.once('close', () => resolve(text)).write(input, 'latin1');
+  }).finally(() => socket.removeAllListeners('data'));
+}
+
+async function assertWrites(http: Socket, redis: Socket): Promise<void> {
+  const put = `${request('PUT /v1/kv/key', AUTHORIZATION, 'Content-Length: 1')}a`;
+  assert.match(await exchange(http, put, /\}\n$/), /^HTTP\/1.1 20[01] /);
+  assert.equal(await exchange(redis, `AUTH ${ROOT_TOKEN}\r\nSET key b\r\n`, /\n.*\r\n/), '+OK\r\n+OK\r\n');
+}
+
+async function runHostileClient(client: HostileClient, dial: Dial, signal: AbortSignal): Promise<void> {
+  const { listener, attack, skipsTls, connections = 4, closedMin = 0 } = client;
+  const [http, redis] = [await dial('http'), await dial('redis')];
+  await assertWrites(http, redis);
+  using monitor = new WorkMonitor();
+  const sockets: Socket[] = [];
+  while (sockets.length < connections) sockets.push(await dial(listener, skipsTls));
+  for (const socket of sockets) attack(socket.resume());
+
+  // A user is served on its old connections, and on new ones.
+  await assertWrites(http, redis);
+  await assertWrites(await dial('http'), await dial('redis'));
+  while (sockets.filter(({ writable }) => !writable).length < closedMin) await nextTurn(undefined, { signal });
+
+  // One turn of the monitor can overlap two turns of the node, and it sees a response end a little late.
+  const clients = connections + 2;
+  assert.ok(monitor.requestsPerTurnMax <= 2 * (STEPS_PER_TURN + clients), `${monitor.requestsPerTurnMax} requests`);
+  assert.ok(monitor.bytesPerTurnMax <= 256 * KiB, `${monitor.bytesPerTurnMax} bytes`);
+  const unfinished = monitor.unfinishedResponsesMax;
+  assert.ok(unfinished <= 2 * clients * PIPELINED_REQUESTS_MAX, `${unfinished} unfinished responses`);
+}
+
+async function runRedisPipeline(dial: Dial): Promise<void> {
+  const value = 'a'.repeat(10_000);
+  const set = `*3\r\n$3\r\nSET\r\n$1\r\na\r\n$${value.length}\r\n${value}\r\n`;
+  const replies = await exchange(await dial('redis'), `AUTH ${ROOT_TOKEN}\r\n${set.repeat(100)}PING\r\n`, /PONG\r\n/);
+  assert.equal(replies, `${'+OK\r\n'.repeat(101)}+PONG\r\n`);
+}
+
+async function runHttpPipeline(dial: Dial): Promise<void> {
+  const socket = await dial('http');
+  const pipeline = (requests: string[]): Promise<string> =>
+    exchange(socket, requests.join('') + request('GET /unknown'), /PATH_NOT_FOUND.*\n$/);
+  const values = Array.from({ length: 300 }, (_, i) => `<${i}>${'a'.repeat(i % 50 === 0 ? 100_000 : i * 5)}`);
+  await pipeline(
+    values.map((value, i) => request(`PUT /v1/kv/${i}`, AUTHORIZATION, `Content-Length: ${value.length}`) + value),
+  );
+  const responses = await pipeline(values.map((_, i) => request(`GET /v1/kv/${i}`, AUTHORIZATION)));
+  assert.deepEqual(responses.match(/<\d+>a*/g), values);
+}
+
+async function runUpgradeWithPing(dial: Dial): Promise<void> {
+  const upgrade = UPGRADE.replace('\r\n', `\r\n${AUTHORIZATION}\r\n`);
+  const response = await exchange(await dial('http'), `${upgrade}\x89\x84\0\0\0\0ping`, /ping$/);
+  assert.match(response, /^HTTP\/1.1 101 .*ping$/s);
+}
+
+for (const hasTls of [false, true])
+  test(hasTls ? 'with TLS' : 'without TLS', (context) =>
+    withTempDir(async (dir) => {
+      const testNode = await openNode(dir, hasTls);
+      const run = (
+        server: BackendKind,
+        name: string,
+        body: (dial: Dial, signal: AbortSignal) => Promise<void>,
+        limits?: Partial<ServerLimits>,
+      ) =>
+        context.test(`${server}: ${name}`, { timeout: TEST_TIMEOUT_MS }, ({ signal }) =>
+          withServer(testNode, server, limits, (dial) => body(dial, signal)),
+        );
+      try {
+        for (const server of HTTP_BACKENDS)
+          for (const client of clientsFor({ server, hasTls })) {
+            const name = `a client that ${client.name} causes bounded work on the ${client.listener} port`;
+            await run(server, name, (dial, signal) => runHostileClient(client, dial, signal), client.limits);
+          }
+        await run('ws', 'a Redis pipeline that begins with AUTH is not limited', runRedisPipeline);
+        await run('ws', 'a long HTTP pipeline is answered completely and in order', runHttpPipeline);
+        await run('ws', 'a frame that is sent together with the upgrade request arrives', runUpgradeWithPing);
+      } finally {
+        await testNode.node.close();
+      }
+    }),
+  );
