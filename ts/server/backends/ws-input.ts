@@ -40,8 +40,9 @@ export class PacedInput {
     this.#socket = socket;
     this.#budget = budget;
     this.#parsers = socket.listeners('data') as ((bytes: Buffer) => void)[];
-    // Adding a listener also stops node:http from reading the socket natively.
     socket.removeAllListeners('data').on('data', this.#onData);
+    // Node.js stops reading the socket natively when a listener is added. Deno has to be told.
+    if ('deno' in process.versions) (socket as { parser?: { unconsume?(): void } }).parser?.unconsume?.();
   }
 
   onRequest(request: IncomingMessage): void {
