@@ -10,7 +10,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { connect as connectTls, createSecureContext } from 'node:tls';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
-import { encodePeerFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
+import { encodePeerFrame, PEER_FRAME, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import type { BackendKind } from '../../ts/server/backends/backend.js';
 import { STEPS_PER_TURN } from '../../ts/server/backends/turn-budget.js';
 import { BACKLOGGED_SOCKETS_MAX } from '../../ts/server/backends/unauthenticated-sockets.js';
@@ -76,6 +76,12 @@ async function trickle(socket: Socket, input: Uint8Array): Promise<void> {
     socket.write(Uint8Array.of(byte));
     for (let i = 0; i < 1_000 && socket.writable; i++) await nextTurn();
   }
+}
+
+function incompleteHello(): Uint8Array {
+  const frame = encodePeerFrame(PEER_FRAME.hello, new Uint8Array(4_000));
+  stampPeerFrameSequence(frame, 0);
+  return frame.subarray(0, -1);
 }
 
 /** Starts TLS on a plain socket, and sends many records of one byte in one write. */
@@ -191,7 +197,7 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   {
     name: 'sends its hello slowly',
     listener: 'peer',
-    attack: (socket) => trickle(socket, encodePeerFrame(PEER_FRAME.hello, new Uint8Array(4_000)).subarray(0, -1)),
+    attack: (socket) => trickle(socket, incompleteHello()),
     closedMin: 4,
     appliesTo: ({ hasTls }) => !hasTls,
   },
