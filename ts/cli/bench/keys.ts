@@ -20,7 +20,7 @@ function zetaOf(count: number): number {
 }
 
 /** The finalizer of MurmurHash3. It permutes the 32-bit integers, so distinct indexes never share a key. */
-function scramble(index: number): number {
+export function scramble(index: number): number {
   let hash = index + 1; // zero would map to itself
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
@@ -59,7 +59,7 @@ function latest(currentCount: () => number, random: () => number): () => number 
 }
 
 /** Like `zipf`, but the frequent keys are scattered. */
-function scrambledZipf(count: number, random: () => number): () => number {
+export function scrambledZipf(count: number, random: () => number): () => number {
   const nextRank = zipf(SCRAMBLED_ZIPF_ITEMS, random);
   return () => scramble(nextRank()) % count;
 }
