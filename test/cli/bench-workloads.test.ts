@@ -1,12 +1,16 @@
-// Checks the requests of the YCSB workloads against their definitions, and the steps of a rate sweep.
+// Checks the requests of the workloads against their definitions, the accounting of watch events, and the steps of a rate sweep.
 import assert from 'node:assert/strict';
+import { PassThrough } from 'node:stream';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import { OperationSource } from '../../ts/cli/bench/operation-source.js';
 import { type BenchPlan, type Sweep, YCSB_WORKLOADS } from '../../ts/cli/bench/plan.js';
 import { runSweep } from '../../ts/cli/bench/sweep.js';
+import { Recorder } from '../../ts/cli/bench/tally.js';
+import { Watchers } from '../../ts/cli/bench/watchers.js';
 import type { Bytes, KeyValue } from '../../ts/client/key-value.js';
 import { PLAN } from '../support/bench-plan.js';
 
@@ -20,7 +24,7 @@ const toText = (key: Bytes): string => Buffer.from(key).toString();
 
 /** Prefills a fake store, which classifies the requests that it receives afterwards. */
 async function setUp(workload: keyof typeof YCSB_WORKLOADS) {
-  const plan = { ...PLAN, workload, distribution: YCSB_WORKLOADS[workload].distribution, spread: true };
+  const plan = { ...PLAN, workload, distribution: YCSB_WORKLOADS[workload].distribution };
   const keys = new Set<string>();
   const requests: Request[] = [];
   const store = {
@@ -36,15 +40,19 @@ async function setUp(workload: keyof typeof YCSB_WORKLOADS) {
       },
     }),
   } as unknown as KeyValue;
-  await prefillKeys(plan, [store], () => undefined);
+  // Only the second caller's store is slow: its put stays pending until the test fails it.
+  let failSlowPut = (): void => {};
+  const slowStore = { put: () => new Promise((_, reject) => (failSlowPut = () => reject(new Error('injected')))) };
+  const assignment = { plan, thread: 0, prefixes: [Buffer.from('a/'), Buffer.from('b/')] };
+  const source = new OperationSource(assignment, [store, slowStore as unknown as KeyValue], new Recorder());
+  for (let index = 0; index < plan.keys; index++) await source.fill(index, 0);
   requests.length = 0;
-  const source = new OperationSource(plan);
   /** Runs operations concurrently, and returns their requests. */
   const run = async (length: number, chooseKind = () => source.chooseKind()): Promise<Request[]> => {
-    await Promise.all(Array.from({ length }, () => source.send(store, chooseKind())));
+    await Promise.all(Array.from({ length }, () => source.send(chooseKind(), 0)));
     return requests.splice(0);
   };
-  return { source, run };
+  return { source, run, failSlowPut: () => failSlowPut() };
 }
 
 /** Returns each distinct item with its share of the list, the most frequent first. */
@@ -80,13 +88,11 @@ test('concurrent read-modify-writes each write the key that they read', async ()
 });
 
 test('reads prefer the latest insert, but only once all earlier inserts have completed or failed', async () => {
-  const { source, run } = await setUp('ycsb-d');
-  let fail = (): void => {};
-  const slowStore = { put: () => new Promise((_, reject) => (fail = () => reject(new Error('injected')))) };
-  const slowInsert = source.send(slowStore as unknown as KeyValue, 'insert');
+  const { source, run, failSlowPut } = await setUp('ycsb-d');
+  const slowInsert = source.send('insert', 1);
   const [inserted] = await run(1, () => 'insert');
   assert.ok((await run(500, () => 'get')).every(({ type, key }) => type === 'read' && key !== inserted?.key));
-  fail();
+  failSlowPut();
   await assert.rejects(slowInsert);
   const [mostRead] = sharesOf((await run(500, () => 'get')).map(({ key }) => key));
   assert.equal(mostRead?.[0], inserted?.key);
@@ -98,6 +104,56 @@ test('the scrambled zipf distribution has the skew of YCSB, and its popular keys
   // YCSB's normalization constant is 26.469, and the first rank has a weight of 1.
   assert.ok(Math.abs((popular[0]?.[1] ?? 0) * 26.469 - 1) < 0.04, String(popular));
   assert.ok(new Set(popular.map(([index]) => Math.floor(index / 1_000))).size >= 5, String(popular));
+});
+
+for (const [workload, distribution, kind] of [
+  ['put', 'sequential', 'put'],
+  ['ycsb-d', 'latest', 'insert'],
+] as const) {
+  test(`threads repeat neither each other's keys nor values in ${distribution} ${kind}s`, async () => {
+    const [keys, values] = [new Set<string>(), new Set<string>()];
+    const put = async (key: Bytes, value: Bytes) => [
+      keys.add(toText(key)),
+      values.add(Buffer.from(value).toString('hex')),
+    ];
+    const plan = { ...PLAN, workload, distribution, threads: 4 };
+    for (let thread = 0; thread < plan.threads; thread++) {
+      const assignment = { plan, thread, prefixes: [Buffer.from('a/')] };
+      const source = new OperationSource(assignment, [{ put } as unknown as KeyValue], new Recorder());
+      for (let i = 0; i < 25; i++) await source.send(kind, 0);
+    }
+    assert.deepEqual([keys.size, values.size], [100, 100]);
+  });
+}
+
+test('a lost and a repeated watch event are errors, but the event of a write with an unknown outcome is not', async () => {
+  const batches = new PassThrough({ objectMode: true });
+  batches.write({ changes: [] });
+  const key = Buffer.from('k');
+  const recorder = new Recorder();
+  const watchers = new Watchers(
+    [{ watch: () => ({ batches: () => batches }) } as unknown as KeyValue],
+    [{ gte: key, lte: key }],
+    recorder,
+  );
+  await watchers.start();
+  const write = (eventCount: number, error?: EraftError): Promise<void> => {
+    const put = async (_: Bytes, value: Bytes): Promise<void> => {
+      setImmediate(() => batches.write({ changes: Array(eventCount).fill({ type: 'put', key, value }) }));
+      if (error) throw error;
+    };
+    return watchers.put({ put } as unknown as KeyValue, key, new Uint8Array(8));
+  };
+  for (const eventCount of [1, 0, 2]) await write(eventCount);
+  for (const eventCount of [0, 1]) await assert.rejects(write(eventCount, new EraftError('ERAFT_TIMEOUT', 'injected')));
+  await nextTurn();
+  await nextTurn();
+  await watchers.stop(/* timeoutMs */ 0);
+  const { errors, kinds } = recorder.take();
+  assert.deepEqual(
+    [Object.fromEntries(errors), kinds.get('delivery')?.latency.count],
+    [{ WATCH_EVENT_DUPLICATED: 1, WATCH_EVENT_LOST: 1 }, 3],
+  );
 });
 
 /** Returns the plans of the reported steps. `respond` returns the throughput at a rate. */
@@ -122,13 +178,13 @@ test('an automatic sweep measures a closed loop, then rates up to its throughput
   );
 });
 
-test('a sweep ends after a step in which nothing succeeded, and omits a step interrupted in its warm-up', async () => {
+test('a sweep ends after a step in which nothing succeeded, or which was interrupted', async () => {
   assert.equal((await sweepPlans('auto', () => 0)).length, 1);
   assert.equal((await sweepPlans([1, 2, 3], (rate) => (rate === 2 ? 0 : rate))).length, 2);
   const interrupted = await sweepPlans([1, 2, 3], (rate, interrupt) => {
     if (rate !== 2) return rate;
     interrupt.abort();
-    return 0;
+    return rate;
   });
-  assert.equal(interrupted.length, 1);
+  assert.equal(interrupted.length, 2);
 });

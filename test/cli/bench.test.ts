@@ -3,20 +3,24 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { brotliCompressSync, constants } from 'node:zlib';
 import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
+import { compareRuns } from '../../ts/cli/bench/compare.js';
+import { LoadGenerator } from '../../ts/cli/bench/generator.js';
+import { summarizeLatency } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { LoadGenerator, prefillKeys } from '../../ts/cli/bench/load-generator.js';
-import { OperationSource } from '../../ts/cli/bench/operation-source.js';
+import { measure } from '../../ts/cli/bench/measure.js';
 import { DISTRIBUTIONS } from '../../ts/cli/bench/plan.js';
-import { Recorder } from '../../ts/cli/bench/recorder.js';
-import { buildResult, renderResult, renderSweep, startInterval } from '../../ts/cli/bench/report.js';
-import { measure } from '../../ts/cli/bench/run.js';
-import { Timeline } from '../../ts/cli/bench/timeline.js';
-import { warmupCondition } from '../../ts/cli/bench/warmup.js';
+import { type BenchResult, describeCaveats, renderSweep } from '../../ts/cli/bench/report.js';
+import { meanInterval } from '../../ts/cli/bench/statistics.js';
+import { mergeTally, Recorder, type Tally } from '../../ts/cli/bench/tally.js';
+import { judge, parseAmount, parseLatencyLimit } from '../../ts/cli/bench/thresholds.js';
+import { valueGenerator } from '../../ts/cli/bench/values.js';
 import { splitPoints } from '../../ts/cli/cluster/split.js';
-import type { KeyValue } from '../../ts/client/key-value.js';
-import { PLAN } from '../support/bench-plan.js';
+import { UsageError } from '../../ts/cli/exit.js';
+import { NO_ERRORS, PLAN, resultOf } from '../support/bench-plan.js';
 
 test('generated keys are within bounds, deterministic for a seed, and of the requested length', () => {
   for (const distribution of DISTRIBUTIONS) {
@@ -50,108 +54,6 @@ test('the zipf distribution draws the first keys most often', () => {
   assert.ok((mostFrequent?.[1] ?? 0) > 20 * ((counts.get(500) ?? 0) + 1));
 });
 
-/**
- * Returns a fake store whose puts stay pending until the test resolves them. `started` resolves once a put is pending.
- */
-function manualStore(): {
-  readonly store: KeyValue;
-  readonly pending: (() => void)[];
-  readonly started: () => Promise<void>;
-} {
-  const pending: (() => void)[] = [];
-  let onPut: () => void = () => undefined;
-  const put = (): Promise<{ revision: number }> =>
-    new Promise((resolve) => {
-      pending.push(() => resolve({ revision: 1 }));
-      onPut();
-    });
-  const started = (): Promise<void> =>
-    pending.length > 0 ? Promise.resolve() : new Promise((resolve) => (onPut = resolve));
-  return { store: { put } as unknown as KeyValue, pending, started };
-}
-
-test('open loop: the latency of an operation that a stall delays is measured from its scheduled time', async () => {
-  const { store, pending, started } = manualStore();
-  const recorder = new Recorder();
-  const load = new LoadGenerator({ ...PLAN, rate: 1_000 }, [store], recorder);
-  const running = load.run();
-  await started();
-  const stallStart = process.hrtime.bigint();
-  // The only operation allowed in flight gets no response, so the scheduled operations queue up.
-  while (load.backlogMax < 50) await new Promise((resolve) => setImmediate(resolve));
-  const stallUs = Number(process.hrtime.bigint() - stallStart) / 1_000;
-  for (let i = 0; i < 20; i++) {
-    await started();
-    pending.shift()?.();
-    await new Promise((resolve) => setImmediate(resolve));
-  }
-  load.stop();
-  while (pending.length > 0) pending.shift()?.();
-  await running;
-  const latency = recorder.summary(/* seconds */ 1).kinds.put?.latency;
-  assert.ok(latency, 'no latency was recorded');
-  // The operations were scheduled 1 ms apart during the stall. Measured from their actual start (the error known as
-  // coordinated omission), their latencies would be near zero.
-  assert.ok(
-    (latency.percentilesUs.p50 ?? 0) > stallUs / 4,
-    `p50 is ${latency.percentilesUs.p50} µs after a stall of ${stallUs} µs`,
-  );
-  const serviceLatency = recorder.summary(1).kinds.put?.serviceLatency;
-  assert.ok(serviceLatency && serviceLatency.meanUs < latency.meanUs, 'the latency from sending excludes the queue');
-});
-
-test('the warm-up lasts until both its seconds and its operations are done', () => {
-  const plan = { ...PLAN, warmupSeconds: 2, warmupOperations: 100 };
-  const isOver = (operations: number, elapsedMs: number) => warmupCondition(plan, { operations, errors: 0 })(elapsedMs);
-  assert.deepEqual(
-    [isOver(100, 1_999), isOver(99, 60_000), isOver(0, 60_000), isOver(100, 2_000)],
-    [false, false, false, true],
-  );
-});
-
-test('the warm-up ends without its operations once all requests have failed for as long as the timeout', () => {
-  const counts = { operations: 5, errors: 1 };
-  const isOver = warmupCondition({ ...PLAN, warmupOperations: 100 }, counts);
-  assert.equal(isOver(3_000), false);
-  counts.errors += 1;
-  assert.deepEqual([isOver(3_999), isOver(4_000)], [false, true]);
-});
-
-test('closed loop: the number of operations in flight does not exceed the limit', async () => {
-  const { store, pending, started } = manualStore();
-  const load = new LoadGenerator({ ...PLAN, inFlight: 3 }, [store], new Recorder());
-  const running = load.run();
-  await started();
-  assert.equal(pending.length, 3);
-  load.stop();
-  while (pending.length > 0) pending.shift()?.();
-  await running;
-});
-
-test('an interval reports its CPU time and its start and end times', () => {
-  const endInterval = startInterval();
-  const deadline = process.hrtime.bigint() + 50_000_000n;
-  while (process.hrtime.bigint() < deadline);
-  const { seconds, startedAt, endedAt, cpuMicros } = endInterval();
-  assert.ok(seconds >= 0.05 && cpuMicros > 1_000, `${seconds} s, ${cpuMicros} µs`);
-  assert.ok(Date.parse(endedAt) - Date.parse(startedAt) >= 49, `${startedAt} to ${endedAt}`);
-});
-
-test('failed operations are counted by error code and excluded from the latencies', () => {
-  const recorder = new Recorder();
-  recorder.recordSuccess('put', /* ns */ 2_000_000);
-  recorder.recordSuccess('get', 1_000_000);
-  recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
-  recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
-  const interval = { seconds: 2, startedAt: '', endedAt: '', cpuMicros: 7 };
-  const result = buildResult({ ...PLAN, workload: 'mixed' }, recorder, interval, /* backlogMax */ 0);
-  assert.deepEqual([result.operations, result.perSecond, result.errors], [2, 1, { ERAFT_OVERLOADED: 2 }]);
-  assert.equal(result.kinds.put?.operations, 1);
-  const text = renderResult(result);
-  assert.match(text, /ERAFT_OVERLOADED 2/);
-  assert.match(text, /p99\.9 2\.00 ms/);
-});
-
 test('KeyBuffer produces the same keys as keyAt', () => {
   // With `spread`, the prefix of a key varies with its index, which spreads the keys over the key space.
   for (const spread of [false, true]) {
@@ -174,94 +76,196 @@ test('spread keys load all shards of an evenly split store equally', () => {
   }
 });
 
-test('recorded percentiles are within 0.1% of the exact values', () => {
-  const recorder = new Recorder();
-  const random = seededRandom(5);
-  const valuesNs = Array.from({ length: 20_000 }, () => 10 ** (random() * 12)).sort((a, b) => a - b);
-  for (const ns of valuesNs) recorder.recordSuccess('put', ns);
-  const latency = recorder.summary(1).kinds.put?.latency;
-  for (const percent of [50, 90, 99, 99.9]) {
-    const exactNs = valuesNs[Math.round((valuesNs.length * percent) / 100) - 1] ?? Number.NaN;
-    const reportedNs = 1_000 * (latency?.percentilesUs[`p${percent}`] ?? Number.NaN);
-    assert.ok(Math.abs(reportedNs / exactNs - 1) <= 0.001, `p${percent}: ${reportedNs} for ${exactNs}`);
+test('values differ within and across seeds, and compress by the chosen fraction', () => {
+  const draw = (bytes: number, compressibility: number): Buffer[] =>
+    [1, 2, 3].flatMap((seed) => {
+      const next = valueGenerator({ bytes, compressibility, seed });
+      return Array.from({ length: 1_000 }, () => Buffer.from(next()));
+    });
+  assert.equal(new Set(draw(8, 0.99).map((value) => value.toString('hex'))).size, 3_000);
+  for (const compressibility of [0, 0.5, 0.9]) {
+    const data = Buffer.concat(draw(1_001, compressibility));
+    const { length } = brotliCompressSync(data, { params: { [constants.BROTLI_PARAM_QUALITY]: 5 } });
+    assert.ok(Math.abs(1 - length / data.length - compressibility) < 0.03, `${length} of ${data.length} bytes`);
   }
 });
 
-test('recorded latencies below a nanosecond count as zero, and so does an empty interval', () => {
-  const recorder = new Recorder();
-  for (const ns of [-5, 0, 0.4]) recorder.recordSuccess('get', ns);
-  assert.deepEqual(recorder.takeRecent(), { operations: 3, p50Us: 0, p99Us: 0 });
-  assert.deepEqual(recorder.takeRecent(), { operations: 0, p50Us: 0, p99Us: 0 });
+const putsOf = (send: (caller: number) => Promise<unknown>) => ({
+  chooseKind: () => 'put',
+  send: (_: string, caller: number) => send(caller),
 });
+const latencyOf = ({ kinds }: Tally, field: 'latency' | 'serviceLatency' = 'latency') =>
+  summarizeLatency(kinds.get('put')?.[field] ?? assert.fail('nothing was recorded')) ?? assert.fail('no latency');
+
+test('open loop: operations that a stall delays count from their due time, or as not started', async () => {
+  const pending: (() => void)[] = [];
+  const generator = new LoadGenerator(putsOf(() => new Promise<void>((resolve) => pending.push(resolve))));
+  await generator.start({ callers: 1, rate: 1_000 });
+  while ((await generator.take()).backlogMax < 50) await nextTurn();
+  for (let i = 0; i < 20; i++) {
+    pending.shift()?.();
+    await nextTurn();
+  }
+  const stopped = generator.stop();
+  pending.shift()?.();
+  await stopped;
+  const tally = await generator.take();
+  // At least 51 operations were due, 1 ms apart, before the first response.
+  assert.equal(tally.operations, 21);
+  assert.ok(tally.notStarted >= 30 && latencyOf(tally).minUs >= 29_000, JSON.stringify(latencyOf(tally)));
+  assert.ok(latencyOf(tally, 'serviceLatency').meanUs < latencyOf(tally).meanUs);
+});
+
+for (const rate of [undefined, 5_000]) {
+  test(`${rate ? 'open' : 'closed'} loop: all callers take part, each with one operation at a time`, async () => {
+    const [busy, seen, done] = [new Set<number>(), new Set<number>(), new AbortController()];
+    let count = 0;
+    const send = async (caller: number): Promise<void> => {
+      assert.ok(!busy.has(caller));
+      busy.add(caller);
+      seen.add(caller);
+      if (++count === 100) done.abort();
+      await nextTurn();
+      busy.delete(caller);
+    };
+    const result = await measure({ callers: 3, rate, seconds: Infinity }, putsOf(send), { signal: done.signal });
+    assert.deepEqual(
+      [[...seen].sort(), result.errors, result.operations, result.interrupted],
+      [[0, 1, 2], {}, count, true],
+    );
+  });
+}
 
 test('open loop: the generator never runs ahead of its schedule, and does not spin between operations', async () => {
   const turns = (): number => performance.nodeTiming.uvMetricsInfo.loopCount;
   for (const rate of [200, 5_000]) {
+    const [startMs, turnsBefore, done] = [performance.now(), turns(), new AbortController()];
     let started = 0;
-    let done = (): void => {};
-    const reachedTarget = new Promise<void>((resolve) => {
-      done = resolve;
-    });
-    const put = async () => {
-      // The test stops after a quarter of a second's worth of operations.
-      if (++started === rate / 4) done();
-      return { revision: started };
-    };
-    const recorder = new Recorder();
-    const load = new LoadGenerator({ ...PLAN, rate, inFlight: 100 }, [{ put } as unknown as KeyValue], recorder);
-    const [startTime, turnsBefore] = [performance.now(), turns()];
-    const running = load.run();
-    await reachedTarget;
-    // The number of operations that are due by now, with a tolerance of 1 ms and one operation.
-    const scheduled = ((performance.now() - startTime) / 1_000 + 0.001) * rate + 1;
-    const startedAtStop = started;
-    load.stop();
-    await running;
-    assert.ok(startedAtStop <= scheduled, `${startedAtStop} of ${scheduled}`);
-    assert.equal(recorder.operations, started);
-    const turnsUsed = turns() - turnsBefore;
-    assert.ok(turnsUsed < 10 * started, `${turnsUsed} turns of the event loop for ${started} operations`);
+    const send = async () => ++started === rate / 4 && done.abort();
+    await measure({ callers: 100, rate, seconds: Infinity }, putsOf(send), { signal: done.signal });
+    assert.ok(started <= ((performance.now() - startMs) / 1_000 + 0.001) * rate + 1);
+    assert.ok(turns() - turnsBefore < 10 * started, `${turns() - turnsBefore} turns for ${started} operations`);
   }
 });
 
-test('the prefill repeats a put that times out, but gives up after three attempts or a permanent error', async () => {
-  const prefill = (code: EraftError['code'], failures: number): Promise<number> => {
-    let attempts = 0;
-    const put = async (): Promise<void> => {
-      if (++attempts <= failures) throw new EraftError(code, 'injected');
-    };
-    return prefillKeys({ ...PLAN, keys: 1 }, [{ put } as unknown as KeyValue], () => undefined);
+test('a measurement of operations without I/O ends, and finds that the generator is the limit', async () => {
+  const measurement = await measure(
+    { callers: 2, seconds: 0.05 },
+    putsOf(async () => {}),
+  );
+  assert.ok(measurement.seconds >= 0.05 && measurement.operations > 0 && !measurement.interrupted);
+  const { utilization } = measurement;
+  const result = await resultOf([1]);
+  assert.deepEqual([describeCaveats(result).length, describeCaveats({ ...result, utilization }).length], [0, 1]);
+});
+
+test('the warm-up lasts for its operations, and its failures are reported separately and fail the run', async () => {
+  let count = 0;
+  const send = async () => (++count === 1 ? Promise.reject(new EraftError('ERAFT_OVERLOADED', 'full')) : nextTurn());
+  const result = await measure({ callers: 1, seconds: 0, warmupOperations: 500 }, putsOf(send));
+  assert.ok(result.warmup.operations >= 500);
+  assert.deepEqual([result.warmup.errors, result.errors], [{ ERAFT_OVERLOADED: 1 }, {}]);
+  assert.equal(judge(result, 0, NO_ERRORS)[0]?.passed, false);
+});
+
+test('a second without successes has no latency, and failures after the end are counted', async () => {
+  const done = new AbortController();
+  const send = () => new Promise((_, reject) => done.signal.addEventListener('abort', () => reject(new RangeError())));
+  const options = { signal: done.signal, onSample: () => done.abort() };
+  const fail = putsOf(() => (done.signal.aborted ? Promise.reject(new RangeError()) : send()));
+  const { timeline, errors, kinds } = await measure({ callers: 2, seconds: Infinity }, fail, options);
+  assert.deepEqual(
+    timeline.map(({ perSecond, p99Us }) => [perSecond, p99Us]),
+    [[0, undefined]],
+  );
+  assert.deepEqual([errors, kinds.put?.latency], [{ RangeError: 2 }, null]);
+  assert.doesNotMatch(renderSweep([await resultOf(['ERAFT_TIMEOUT'])], false), /µs/);
+});
+
+test('percentiles are within 0.1% of the exact values, and merging does not change them', () => {
+  const random = seededRandom(5);
+  const valuesMs = Array.from({ length: 20_000 }, () => 10 ** (random() * 6 - 1)).sort((a, b) => a - b);
+  const tallyOf = (values: readonly number[]): Tally => {
+    const recorder = new Recorder();
+    for (const ms of values) recorder.recordSuccess('put', ms);
+    return structuredClone(recorder.take());
   };
-  assert.equal(await prefill('ERAFT_TIMEOUT', 2), 1);
-  await assert.rejects(prefill('ERAFT_TIMEOUT', 3), { code: 'ERAFT_TIMEOUT' });
-  await assert.rejects(prefill('ERAFT_FORBIDDEN', 1), { code: 'ERAFT_FORBIDDEN' });
+  const { percentilesUs } = latencyOf(tallyOf(valuesMs));
+  for (const percent of [50, 90, 99, 99.9]) {
+    const exactUs = 1_000 * (valuesMs[Math.round((valuesMs.length * percent) / 100) - 1] ?? Number.NaN);
+    assert.ok(Math.abs((percentilesUs[`p${percent}`] ?? 0) / exactUs - 1) <= 0.001, `p${percent}`);
+  }
+  const merged = mergeTally(tallyOf(valuesMs.slice(19_000)), tallyOf(valuesMs.slice(0, 19_000)));
+  assert.deepEqual(latencyOf(merged).percentilesUs, percentilesUs);
 });
 
-test('the timeline has one sample per second, and a late sample is averaged over its whole period', () => {
-  const recorder = new Recorder();
-  const timeline = new Timeline(recorder);
-  recorder.recordSuccess('put', 1_000);
-  recorder.recordError(new Error());
-  for (const elapsedMs of [0, 999, 1_000, 1_250]) timeline.sampleIfDue(elapsedMs);
-  for (let i = 0; i < 4; i++) recorder.recordError(new Error());
-  timeline.sampleIfDue(3_000);
-  assert.deepEqual(timeline.samples, [
-    { seconds: 1, perSecond: 1, errorsPerSecond: 1, p50Us: 1, p99Us: 1 },
-    { seconds: 3, perSecond: 0, errorsPerSecond: 2 },
-  ]);
-  recorder.recordSuccess('put', 1_000);
-  assert.deepEqual([recorder.operations, recorder.summary(3).kinds.put?.operations, recorder.operations], [2, 2, 2]);
+const repeat = <T>(count: number, item: T): T[] => Array(count).fill(item);
+
+test('operations that failed or never started rank as the slowest in a latency threshold', async () => {
+  const latencies = [parseLatencyLimit('p99=2ms', ['put'])];
+  const thresholds = { ...NO_ERRORS, errors: parseAmount('--max-errors', '2%'), latencies };
+  const verdicts = async (outcomes: (number | string)[], notStarted = 0) =>
+    judge(await resultOf(outcomes, notStarted), 0, thresholds).map(({ passed }) => passed);
+  assert.deepEqual(await verdicts([...repeat(99, 1), 'ERAFT_TIMEOUT']), [true, true]);
+  assert.deepEqual(await verdicts([...repeat(98, 1), 3, 'ERAFT_TIMEOUT']), [true, false]);
+  assert.deepEqual(await verdicts([...repeat(98, 1), ...repeat(2, 'ERAFT_TIMEOUT')]), [true, false]);
+  assert.deepEqual(await verdicts(repeat(98, 1), 2), [true, false]);
+  assert.deepEqual(await verdicts(['ERAFT_TIMEOUT']), [false, false]);
 });
 
-test('an operation that fails after the measurement has ended is reported with its code', async () => {
-  const put = () =>
-    new Promise((resolve) => setImmediate(resolve)).then(() =>
-      Promise.reject(new EraftError('ERAFT_UNAVAILABLE', 'no quorum')),
+test('a latency threshold that could never apply is refused', () => {
+  for (const text of ['p98=1ms', 'p99=1', 'get:p99=1ms', ''])
+    assert.throws(() => parseLatencyLimit(text, ['put']), UsageError);
+});
+
+test("confidence intervals match a table of Student's t distribution", () => {
+  for (const [count, confidence, expected] of [
+    [2, 0.99, 63.657],
+    [5, 0.95, 2.776],
+    [10, 0.99, 3.25],
+    [121, 0.95, 1.98],
+  ] as const) {
+    // These samples have a mean of 1 and a standard error of 1.
+    const { mean, low, high } = meanInterval([count, ...repeat(count - 1, 0)], confidence);
+    assert.deepEqual(
+      [mean, (high - 1).toFixed(3), (1 - low).toFixed(3)],
+      [1, expected.toFixed(3), expected.toFixed(3)],
     );
-  const plan = { ...PLAN, rate: 0, connections: 1, inFlight: 2 };
-  const progress = { isDue: () => false, show: () => undefined };
-  const clients = [{ put } as unknown as KeyValue];
-  const result = await measure(plan, clients, new OperationSource(plan), progress, AbortSignal.abort());
-  assert.deepEqual(result.errors, { ERAFT_UNAVAILABLE: 2 });
-  assert.match(renderSweep([result]), /ERAFT_UNAVAILABLE/);
+  }
+});
+
+const runsOf = (latenciesMs: readonly number[]) => Promise.all(latenciesMs.map(async (ms) => [await resultOf([ms])]));
+
+function verdictOf(name: string, baselines: BenchResult[][], candidates: BenchResult[][], force = false) {
+  const { differences } = compareRuns(baselines, candidates, { tolerancePercent: 10, force });
+  return differences.find((difference) => difference.name === name)?.verdict;
+}
+
+test('a change is a regression only if it exceeds both the tolerance and the noise', async () => {
+  const baselines = await runsOf([10, 10.1, 9.9]);
+  for (const [latenciesMs, expected] of [
+    [[13, 13.1, 12.9], 'regression'],
+    [[7, 7.1, 6.9], 'improvement'],
+    [[10.5, 10.6, 10.4], 'unchanged'],
+    [[8, 13, 21], 'inconclusive'],
+  ] as const)
+    assert.equal(verdictOf('put p99', baselines, await runsOf(latenciesMs)), expected);
+});
+
+test('the noise of a single run is that of its batches', async () => {
+  const runOf = async (batchesMs: number[]) => [
+    [{ ...(await resultOf(batchesMs)), batches: (await runsOf(batchesMs)).flat() }],
+  ];
+  const baseline = await runOf([10, 10.1, 9.9]);
+  assert.equal(verdictOf('put p50', baseline, await runOf([13, 13.1, 12.9])), 'regression');
+  assert.equal(verdictOf('put p50', baseline, await runOf([8, 13, 21])), 'inconclusive');
+  assert.equal(verdictOf('put p50', baseline, await runOf([13])), 'inconclusive');
+});
+
+test('new failures are a regression, and different loads are compared only by force', async () => {
+  const [good, failing] = [await resultOf([1, 1]), await resultOf([1, 'ERAFT_TIMEOUT'])];
+  for (const name of ['errors', 'put p99']) assert.equal(verdictOf(name, [[good]], [[failing]]), 'regression');
+  const larger = { ...good, plan: { ...PLAN, valueBytes: 11 } };
+  assert.throws(() => verdictOf('put p99', [[good]], [[larger]]), UsageError);
+  assert.equal(verdictOf('put p99', [[good]], [[larger]], /* force */ true), 'unchanged');
 });

@@ -6,24 +6,26 @@ import { describe, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import type { Page } from 'playwright-core';
 import { renderHtmlReport } from '../../ts/cli/bench/html-report.js';
-import { Recorder } from '../../ts/cli/bench/recorder.js';
-import { type BenchResult, type BenchResults, buildResult } from '../../ts/cli/bench/report.js';
-import { Timeline } from '../../ts/cli/bench/timeline.js';
-import { PLAN } from '../support/bench-plan.js';
+import type { BenchResult, BenchResults } from '../../ts/cli/bench/report.js';
+import { PLAN, resultOf } from '../support/bench-plan.js';
 import { assertAccessible, createPageVisitor, PHONE_CONTEXT, waitForText } from '../support/browser.js';
 import { withTempDir } from '../support/directories.js';
 
 const MARKUP = `</p><script>throw new Error('injected')</script>`;
 
-function stepResult(rate: number, operations: number): BenchResult {
-  const recorder = new Recorder();
-  const timeline = new Timeline(recorder);
-  for (let i = 0; i < operations; i++) recorder.recordSuccess('put', rate * 10_000, 500_000);
-  timeline.sampleIfDue(1_000);
-  recorder.recordError(new RangeError());
-  timeline.sampleIfDue(2_000);
-  const interval = { seconds: 2, startedAt: '2026-01-01T00:00:00Z', endedAt: '2026-01-01T00:00:02Z', cpuMicros: 1 };
-  return { ...buildResult({ ...PLAN, rate, endpoints: [MARKUP] }, recorder, interval, 0), timeline: timeline.samples };
+async function stepResult(rate: number, operations: number): Promise<BenchResult> {
+  const latencyUs = rate * 10;
+  const result = await resultOf([...Array(operations).fill(latencyUs / 1_000), 'RangeError']);
+  const timeline = [
+    {
+      seconds: 1,
+      perSecond: operations,
+      errorsPerSecond: 0,
+      ...(operations > 0 && { p50Us: latencyUs, p99Us: latencyUs }),
+    },
+    { seconds: 2, perSecond: 0, errorsPerSecond: 1 },
+  ];
+  return { ...result, plan: { ...PLAN, rate, endpoints: [MARKUP] }, timeline };
 }
 
 describe('the report of eraft bench', { timeout: 240_000 }, () => {
@@ -35,9 +37,9 @@ describe('the report of eraft bench', { timeout: 240_000 }, () => {
       await visit(pathToFileURL(path).href, body, options);
     });
 
-  test('a sweep has its curve and three charts per step, and shows the values under the pointer', () =>
+  test('a sweep has its curve and three charts per step, and shows the values under the pointer', async () =>
     // The second step is overloaded, so its point is to the left of the first.
-    openReport([stepResult(100, 200), stepResult(300, 100)], async (page) => {
+    openReport([await stepResult(100, 200), await stepResult(300, 100)], async (page) => {
       assert.equal(await page.locator('canvas').count(), 7);
       await waitForText(page, MARKUP);
       await assertAccessible(page);
@@ -45,12 +47,16 @@ describe('the report of eraft bench', { timeout: 240_000 }, () => {
       await waitForText(page.locator('.u-legend').first(), '3 ms');
     }));
 
-  test('a run in which every operation failed shows its errors, and fits a phone', () =>
+  test('a run in which every operation failed shows its errors in red, and fits a phone', async () =>
     openReport(
-      [stepResult(100, 0)],
+      [await stepResult(100, 0)],
       async (page) => {
         assert.equal(await page.locator('canvas').count(), 1);
         await waitForText(page, 'RangeError 1');
+        const marker = page.locator('.u-series', { hasText: 'failed' }).locator('.u-marker');
+        const colour = await marker.evaluate((element) => element.style.borderColor);
+        const [red = 0, green = 0] = colour.match(/\d+/g)?.map(Number) ?? [];
+        assert.ok(red > green, colour);
         await assertAccessible(page);
       },
       { ...PHONE_CONTEXT, colorScheme: 'dark' },

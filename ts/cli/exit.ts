@@ -12,7 +12,7 @@ export const EXIT = {
   usage: 2,
   /** There is a problem with the data directory, a port, a certificate, a file permission or the version of eraft. */
   environment: 3,
-  /** The key does not exist (`get`, `ttl`), a condition was not met (`cas`, `txn`), or the lock is taken (`lock`). */
+  /** The key does not exist (`get`, `ttl`), a condition was not met (`cas`, `txn`, `bench`), or the lock is taken (`lock`). */
   notFound: 4,
   /** The outcome is unknown: a write was sent, and may have been applied. */
   outcomeUnknown: 5,

@@ -4,7 +4,7 @@ import uPlot from 'uplot';
 import type { ChartAxis, LineChart } from '../base/line-chart.js';
 
 const CHART_HEIGHT_PX = 280;
-const LINE_COLOURS = ['accent', 'secondary', 'warning', 'critical'];
+const LINE_COLOURS = ['accent', 'secondary', 'warning', 'muted'];
 
 const formatCompact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 }).format;
 /** A percentile is plotted as its number of nines, which gives the tail as much room as the median. */
@@ -32,7 +32,7 @@ function connectInOrder(points: LineChart['points']): uPlot.Series.PathBuilder {
   };
 }
 
-function plotOptions({ x, y, lineLabels, points }: LineChart, element: HTMLElement): uPlot.Options {
+function plotOptions({ x, y, lineLabels, failureLine, points }: LineChart, element: HTMLElement): uPlot.Options {
   const style = getComputedStyle(element);
   const colour = (name = 'muted'): string => style.getPropertyValue(`--${name}`).trim();
   const font = `12px ${style.fontFamily}`;
@@ -50,7 +50,7 @@ function plotOptions({ x, y, lineLabels, points }: LineChart, element: HTMLEleme
   const lines = lineLabels.map(
     (label, i): uPlot.Series => ({
       label,
-      stroke: colour(LINE_COLOURS[i]),
+      stroke: colour(i === failureLine ? 'critical' : LINE_COLOURS[i]),
       width: 2,
       paths: connectInOrder(points),
       value: (_, value) => formatValue(y, value),

@@ -1,18 +1,20 @@
 // Renders benchmark results as one HTML file that loads nothing else. ts/console/bench-report.ts draws its charts.
 import { readFile } from 'node:fs/promises';
 import type { ChartAxis, LineChart } from '../../base/line-chart.js';
+import { type LatencySummary, PERCENTILES } from './histogram.js';
 import type { BenchPlan } from './plan.js';
-import { type LatencySummary, OPERATION_KINDS, PERCENTILES } from './recorder.js';
 import {
   type BenchResult,
   type BenchResults,
-  describeBacklog,
   describeCaveats,
+  describeClusterOf,
   describeErrors,
   describeLoad,
   describeLoop,
+  describeResources,
   describeThroughput,
-  formatDuration,
+  describeVerdict,
+  latencyTable,
   SWEEP_INTERRUPTED,
   SWEEP_PERCENTILES,
   sweepTable,
@@ -27,7 +29,8 @@ type NamedLatency = readonly [name: string, latency: LatencySummary];
 /** Escapes text for the content of an element, or for an attribute in single quotes. */
 const escapeHtml = (text: string): string => text.replace(/[&<>']/g, (character) => `&#${character.charCodeAt(0)};`);
 const element = (tag: string, text: string): string => `<${tag}>${escapeHtml(text)}</${tag}>`;
-const paragraph = (style: 'muted' | 'warning', text: string): string => `<p class="${style}">${escapeHtml(text)}</p>`;
+const paragraphs = (style: 'muted' | 'ok' | 'warning' | 'critical', ...texts: readonly string[]): string =>
+  texts.map((text) => `<p class="${style}">${escapeHtml(text)}</p>`).join('');
 
 function table([head = [], ...body]: readonly (readonly string[])[]): string {
   const row = (tag: string, cells: readonly string[]): string =>
@@ -44,14 +47,14 @@ function figure(title: string, chart: LineChart): string {
 /** The curves omit a closed loop, whose latencies leave out the time that callers would have queued. */
 function sweepSection(results: BenchResults): string {
   const steps = results.filter(({ plan }) => plan.rate > 0);
-  const figures = OPERATION_KINDS.map((kind) =>
+  const figures = [...new Set(steps.flatMap(({ kinds }) => Object.keys(kinds)))].map((kind) =>
     figure(kind, {
       x: { ...THROUGHPUT_AXIS, label: 'total operations/s' },
       y: LATENCY_AXIS,
       lineLabels: SWEEP_PERCENTILES,
       points: steps.map(({ perSecond, kinds }) => ({
         x: perSecond,
-        ys: SWEEP_PERCENTILES.map((name) => kinds[kind]?.latency?.percentilesUs[name] ?? null),
+        ys: SWEEP_PERCENTILES.map((name) => kinds[kind]?.percentilesOfAllUs[name] ?? null),
       })),
     }),
   );
@@ -71,14 +74,6 @@ function latenciesOf({ kinds }: BenchResult): NamedLatency[] {
   return latencies;
 }
 
-function latencyTable(latencies: readonly NamedLatency[]): string {
-  const rows = latencies.map(([name, { minUs, meanUs, percentilesUs, maxUs }]) => [
-    name,
-    ...[minUs, meanUs, ...Object.values(percentilesUs), maxUs].map(formatDuration),
-  ]);
-  return table([['operation', 'min', 'mean', ...PERCENTILES.map((percent) => `p${percent}`), 'max'], ...rows]);
-}
-
 function percentileFigure(latencies: readonly NamedLatency[]): string {
   return figure('Latency by percentile', {
     x: { label: 'percentile', unit: 'percentile' },
@@ -88,11 +83,12 @@ function percentileFigure(latencies: readonly NamedLatency[]): string {
   });
 }
 
-function timelineFigures({ timeline = [] }: BenchResult): string {
+function timelineFigures({ timeline }: BenchResult): string {
   const throughput = figure('Throughput over time', {
     x: TIME_AXIS,
     y: THROUGHPUT_AXIS,
     lineLabels: ['succeeded', 'failed'],
+    failureLine: 1,
     points: timeline.map(({ seconds, perSecond, errorsPerSecond }) => ({
       x: seconds,
       ys: [perSecond, errorsPerSecond],
@@ -108,24 +104,25 @@ function timelineFigures({ timeline = [] }: BenchResult): string {
 }
 
 function stepSection(result: BenchResult): string {
-  const latencies = latenciesOf(result);
-  const cores = (result.cpuMicros / 1e6 / result.seconds).toFixed(2);
+  const verdicts = result.thresholds.map((each) => paragraphs(each.passed ? 'ok' : 'critical', describeVerdict(each)));
   return `<section>
 ${element('h2', `${result.plan.workload}, ${describeLoop(result.plan)}`)}
-${paragraph('muted', `${describeThroughput(result)}. The load generator used ${cores} cores.`)}
-${describeCaveats(result)
-  .map((text) => paragraph('warning', text))
-  .join('')}
-${result.backlogMax > 0 ? paragraph('warning', describeBacklog(result)) : ''}
-${Object.keys(result.errors).length > 0 ? paragraph('warning', describeErrors(result)) : ''}
-<div class="figures">${timelineFigures(result)}${percentileFigure(latencies)}</div>
-${latencyTable(latencies)}
+<div>
+${paragraphs('muted', describeThroughput(result))}
+${verdicts.join('')}
+${paragraphs('critical', ...describeErrors(result))}
+${paragraphs('warning', ...describeCaveats(result))}
+</div>
+<div class="figures">${timelineFigures(result)}${percentileFigure(latenciesOf(result))}</div>
+${table(latencyTable(result))}
+<div>${paragraphs('muted', ...describeResources(result))}</div>
 </section>`;
 }
 
 function describeKeys(plan: BenchPlan): string {
   return [
-    `${plan.keys.toLocaleString('en-US')} keys${plan.spread ? ' with spread prefixes' : ''}`,
+    `${plan.keys.toLocaleString('en-US')} keys${plan.spread ? ' in all shards' : ''}`,
+    `compressibility ${plan.compressibility}`,
     `${plan.distribution} distribution`,
     `${plan.workload === 'mixed' ? `${plan.readPercent}% ` : ''}${plan.consistency} reads`,
     `seed ${plan.seed}`,
@@ -145,10 +142,10 @@ ${element('title', title)}
 <main>
 <div>
 ${element('h1', title)}
-${isInterruptedSweep ? paragraph('warning', SWEEP_INTERRUPTED) : ''}
-${paragraph('muted', `${new Date(startedAt).toUTCString()}, on ${plan.endpoints.join(', ')}`)}
-${paragraph('muted', `${describeLoad(plan)}, ${describeKeys(plan)}`)}
-${paragraph('muted', 'In an open loop, latency counts from the time at which an operation was due, unless marked "from sending".')}
+${isInterruptedSweep ? paragraphs('warning', SWEEP_INTERRUPTED) : ''}
+${paragraphs('muted', `${new Date(startedAt).toUTCString()}, on ${plan.endpoints.join(', ')}`, describeClusterOf(results[0]))}
+${paragraphs('muted', `${describeLoad(plan)}, ${describeKeys(plan)}`)}
+${paragraphs('muted', 'In an open loop, latency counts from the time at which an operation was due, unless marked "from sending".')}
 </div>
 ${results.length > 1 ? sweepSection(results) : ''}
 ${results.map(stepSection).join('\n')}

@@ -1,14 +1,11 @@
-// Generates the keys and values of a benchmark. The same seed produces the same sequence.
-import { type BenchPlan, type Distribution, isYcsb, type Workload } from './plan.js';
+// Generates the keys of a benchmark. The same seed produces the same sequence.
+import { type Distribution, isYcsb, type Workload } from './plan.js';
 
 const ASCII_ZERO = 0x30;
 const ZIPF_THETA = 0.99;
 /** YCSB draws a rank from this many items and hashes it to a key, so the skew does not depend on the key count. */
 const SCRAMBLED_ZIPF_ITEMS = 1e10;
 const ZETA_EXACT_TERMS = 16;
-/** The distinct values of a YCSB workload have about this total size, which is far more than a compressed block. */
-const VALUE_POOL_BYTES = 1024 * 1024;
-const VALUE_POOL_COUNT_MAX = 4_096;
 
 /** Returns the sum of 1 / rank ** theta up to `count`. An integral replaces the later terms, with an error below 0.01%. */
 function zetaOf(count: number): number {
@@ -95,7 +92,7 @@ export function keyNumbering(workload: Workload): (index: number) => number {
  * With `spread`, keys cycle through all prefixes of this many digits and lower-case letters. `--shards` divides a store
  * evenly at such prefixes, so its shards receive equal load.
  */
-export const SPREAD_PREFIX_BYTES = 2;
+const SPREAD_PREFIX_BYTES = 2;
 const RADIX = 36;
 const PREFIX_COUNT = RADIX ** SPREAD_PREFIX_BYTES;
 /** Coprime to `PREFIX_COUNT` and near its golden section, so that a part of a cycle is evenly spread too. */
@@ -125,8 +122,10 @@ export class KeyBuffer {
   /** The number of digits of the previous index. All bytes before those digits are padding. */
   #digits = 0;
 
-  constructor(keyLength: number, spread = false) {
-    this.#bytes = new Uint8Array(keyLength).fill(ASCII_ZERO);
+  /** @param prefix - Precedes the `keyLength` bytes of each key. It cannot be combined with `spread`. */
+  constructor(keyLength: number, spread = false, prefix: Uint8Array = new Uint8Array(0)) {
+    this.#bytes = new Uint8Array(prefix.length + keyLength).fill(ASCII_ZERO);
+    this.#bytes.set(prefix);
     this.#spread = spread;
   }
 
@@ -142,23 +141,4 @@ export class KeyBuffer {
     if (this.#spread) for (let i = 0; i < SPREAD_PREFIX_BYTES; i++) bytes[i] = spreadPrefixOf(index).charCodeAt(i);
     return bytes;
   }
-}
-
-/**
- * Returns an incompressible value. Callers create it once, so that generating values does not affect the measurement.
- */
-export function randomValue(plan: BenchPlan, random: () => number): Uint8Array {
-  return Uint8Array.from({ length: plan.valueBytes }, () => Math.floor(random() * 256));
-}
-
-/** YCSB's records differ from each other, so its workloads cycle through a pool of values. The others repeat one. */
-export function valueGenerator(plan: BenchPlan, random: () => number): () => Uint8Array {
-  if (!isYcsb(plan.workload)) {
-    const value = randomValue(plan, random);
-    return () => value;
-  }
-  const length = Math.min(VALUE_POOL_COUNT_MAX, Math.ceil(VALUE_POOL_BYTES / plan.valueBytes));
-  const values = Array.from({ length }, () => randomValue(plan, random));
-  let next = 0;
-  return () => values[next++ % length] as Uint8Array;
 }

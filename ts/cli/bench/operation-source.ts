@@ -1,29 +1,42 @@
-// Chooses and sends the operations of a workload. The load generator decides when.
+// Chooses and sends one thread's operations of a workload. The load generator decides when.
 import { seededRandom } from '../../base/random.js';
 import type { KeyValue, ReadOptions } from '../../client/key-value.js';
-import { KeyBuffer, keyIndexGenerator, keyNumbering, valueGenerator } from './keys.js';
-import { type BenchPlan, isYcsb, type OperationMix, YCSB_WORKLOADS } from './plan.js';
-import type { OperationKind } from './recorder.js';
+import type { Operations } from './generator.js';
+import { KeyBuffer, keyIndexGenerator, keyNumbering, scramble } from './keys.js';
+import { type BenchPlan, type OperationKind, type OperationMix, operationMix } from './plan.js';
+import type { Recorder } from './tally.js';
+import { valueGenerator } from './values.js';
+import { Watchers } from './watchers.js';
 
 /** As in YCSB workload E, the length of a scan is uniform between 1 and this number of keys. */
 const SCAN_LENGTH_MAX = 100;
 
-function operationMix({ workload, readPercent }: BenchPlan): OperationMix {
-  if (isYcsb(workload)) return YCSB_WORKLOADS[workload];
-  return { read: 'get', write: 'put', readPercent: { put: 0, get: 100, mixed: readPercent }[workload] };
+/** The work of one generator thread. */
+export interface Assignment {
+  readonly plan: BenchPlan;
+  /** From 0 to `plan.threads - 1`. */
+  readonly thread: number;
+  /** Consecutive keys cycle through these prefixes. */
+  readonly prefixes: readonly Uint8Array[];
 }
 
-/** Returns whether an operation read a key that does not exist, given the result of `OperationSource.send`. */
-export function isMiss(kind: OperationKind, result: unknown): boolean {
-  return result === undefined && kind !== 'put' && kind !== 'insert';
+/** Divides `total` items evenly among the threads, and returns the part of one. */
+export function shareOf(total: number, { plan, thread }: Assignment): { start: number; count: number } {
+  const start = Math.floor((total * thread) / plan.threads);
+  return { start, count: Math.floor((total * (thread + 1)) / plan.threads) - start };
 }
 
-export class OperationSource {
+export class OperationSource implements Operations {
+  /** Only in the `watch` workload. */
+  readonly watchers: Watchers | undefined;
+  readonly #assignment: Assignment;
+  readonly #clients: readonly KeyValue[];
+  readonly #recorder: Recorder;
   readonly #mix: OperationMix;
   readonly #random: () => number;
   readonly #nextIndex: () => number;
   readonly #keyNumber: (index: number) => number;
-  readonly #keyBuffer: KeyBuffer;
+  readonly #keyBuffers: readonly KeyBuffer[];
   readonly #nextValue: () => Uint8Array;
   readonly #readOptions: ReadOptions;
   #nextInsertIndex: number;
@@ -32,16 +45,33 @@ export class OperationSource {
   /** The indexes of the inserts that completed before an earlier one. */
   readonly #completedEarly = new Set<number>();
 
-  constructor(plan: BenchPlan) {
+  constructor(assignment: Assignment, clients: readonly KeyValue[], recorder: Recorder) {
+    const { plan, thread, prefixes } = assignment;
+    const seed = scramble(scramble(plan.seed) + thread);
+    this.#assignment = assignment;
+    this.#clients = clients;
+    this.#recorder = recorder;
     this.#mix = operationMix(plan);
-    this.#random = seededRandom(plan.seed);
+    this.#random = seededRandom(seed);
     this.#nextInsertIndex = plan.keys;
     this.#readableCount = plan.keys;
-    this.#nextIndex = keyIndexGenerator(plan.distribution, plan.keys, this.#random, () => this.#readableCount);
+    // Threads that shared their keys would repeat each other's sequence, or receive each other's watch events.
+    const isPartitioned = plan.distribution === 'sequential' || plan.workload === 'watch';
+    const { start, count } = isPartitioned ? shareOf(plan.keys, assignment) : { start: 0, count: plan.keys };
+    const currentCount = isPartitioned ? undefined : () => this.#readableCount;
+    const nextOffset = keyIndexGenerator(plan.distribution, count, this.#random, currentCount);
+    this.#nextIndex = () => start + nextOffset();
     this.#keyNumber = keyNumbering(plan.workload);
-    this.#keyBuffer = new KeyBuffer(plan.keyBytes, plan.spread);
-    this.#nextValue = valueGenerator(plan, this.#random);
+    this.#keyBuffers = prefixes.map((prefix) => new KeyBuffer(plan.keyBytes, false, prefix));
+    this.#nextValue = valueGenerator({ bytes: plan.valueBytes, compressibility: plan.compressibility, seed });
     this.#readOptions = { consistency: plan.consistency };
+    if (plan.workload !== 'watch') return;
+    const ranges = this.#keyBuffers.map((keys) => ({
+      gte: keys.encode(start).slice(),
+      lte: keys.encode(start + count - 1).slice(),
+    }));
+    const watchingClients = Array.from({ length: plan.watchers }, (_, i) => this.#clientOf(i));
+    this.watchers = new Watchers(watchingClients, ranges, recorder);
   }
 
   chooseKind(): OperationKind {
@@ -49,9 +79,11 @@ export class OperationSource {
     return readPercent > 0 && this.#random() * 100 < readPercent ? read : write;
   }
 
-  send(client: KeyValue, kind: OperationKind): Promise<unknown> {
+  send(kind: OperationKind, caller: number): Promise<unknown> {
+    const client = this.#clientOf(caller);
     switch (kind) {
       case 'put':
+        if (this.watchers) return this.watchers.put(client, this.#key(this.#nextIndex()), this.#nextValue());
         return this.#put(client, this.#nextIndex());
       case 'get':
         return this.#get(client, this.#nextIndex());
@@ -61,20 +93,38 @@ export class OperationSource {
         return this.#scan(client, this.#nextIndex());
       case 'read-modify-write':
         return this.#readModifyWrite(client, this.#nextIndex());
+      case 'txn':
+        return this.#transaction(client);
     }
   }
 
-  /** The returned buffer is valid until the next call. */
-  #key(index: number): Uint8Array {
-    return this.#keyBuffer.encode(this.#keyNumber(index));
+  /** Writes the initial value of a key. */
+  fill(index: number, caller: number): Promise<unknown> {
+    return this.#put(this.#clientOf(caller), index);
   }
+
+  #clientOf(caller: number): KeyValue {
+    return this.#clients[caller % this.#clients.length] as KeyValue;
+  }
+
+  /** The returned buffer is valid until the next call. */
+  #key(localIndex: number): Uint8Array {
+    const { plan, thread } = this.#assignment;
+    // Each thread counts its own inserts, which are interleaved with those of the others.
+    const index = localIndex < plan.keys ? localIndex : plan.keys + (localIndex - plan.keys) * plan.threads + thread;
+    return (this.#keyBuffers[index % this.#keyBuffers.length] as KeyBuffer).encode(this.#keyNumber(index));
+  }
+
+  readonly #countMiss = (found: unknown): void => {
+    if (found === undefined) this.#recorder.count('misses');
+  };
 
   #put(client: KeyValue, index: number): Promise<unknown> {
     return client.put(this.#key(index), this.#nextValue());
   }
 
   #get(client: KeyValue, index: number): Promise<unknown> {
-    return client.get(this.#key(index), this.#readOptions);
+    return client.get(this.#key(index), this.#readOptions).then(this.#countMiss);
   }
 
   /** A failed insert counts as completed, as in YCSB. Otherwise no later key would ever be read. */
@@ -87,20 +137,36 @@ export class OperationSource {
     }
   }
 
-  /** Resolves with the key at which the scan starts, if that key exists. */
-  async #scan(client: KeyValue, index: number): Promise<unknown> {
+  async #scan(client: KeyValue, index: number): Promise<void> {
     const limit = 1 + Math.floor(this.#random() * SCAN_LENGTH_MAX);
     // The key is copied because a scan may send several requests.
     const gte = this.#key(index).slice();
+    const prefix = gte.subarray(0, -this.#assignment.plan.keyBytes);
     let firstKey: Uint8Array | undefined;
-    for await (const page of client.scan({ ...this.#readOptions, gte, limit }).pages()) firstKey ??= page[0]?.key;
-    return firstKey !== undefined && Buffer.compare(firstKey, gte) === 0 ? firstKey : undefined;
+    for await (const page of client.scan({ ...this.#readOptions, prefix, gte, limit }).pages())
+      firstKey ??= page[0]?.key;
+    if (firstKey === undefined || Buffer.compare(firstKey, gte) !== 0) this.#recorder.count('misses');
   }
 
   /** As in YCSB, the write is unconditional, so the two requests are not atomic. */
-  async #readModifyWrite(client: KeyValue, index: number): Promise<unknown> {
-    const value = await this.#get(client, index);
+  async #readModifyWrite(client: KeyValue, index: number): Promise<void> {
+    await this.#get(client, index);
     await this.#put(client, index);
-    return value;
+  }
+
+  /** The client repeats the callback after a conflict, so the latency includes the retries. */
+  async #transaction(client: KeyValue): Promise<void> {
+    const { txnKeys, contentionPercent } = this.#assignment.plan;
+    const indexes = Array.from({ length: txnKeys }, this.#nextIndex);
+    if (this.#random() * 100 < contentionPercent) indexes[0] = 0;
+    const keys = indexes.map((index) => this.#key(index).slice());
+    let attempts = 0;
+    const entries = await client.transaction(async (transaction) => {
+      if (attempts++ > 0) this.#recorder.count('retries');
+      const found = await transaction.getMany(keys);
+      for (const key of keys) transaction.put(key, this.#nextValue());
+      return found;
+    });
+    entries.forEach(this.#countMiss);
   }
 }

@@ -1,5 +1,6 @@
 // The validated options of `eraft bench`.
-import type { OperationKind } from './recorder.js';
+
+export type OperationKind = 'put' | 'get' | 'insert' | 'scan' | 'read-modify-write' | 'txn';
 
 export const DISTRIBUTIONS = ['uniform', 'zipf', 'scrambled-zipf', 'latest', 'sequential'] as const;
 export type Distribution = (typeof DISTRIBUTIONS)[number];
@@ -21,10 +22,30 @@ export const YCSB_WORKLOADS = {
 } as const satisfies Record<string, OperationMix & { distribution: Distribution }>;
 type YcsbWorkload = keyof typeof YCSB_WORKLOADS;
 
-export const WORKLOADS = ['put', 'get', 'mixed', ...(Object.keys(YCSB_WORKLOADS) as YcsbWorkload[])] as const;
+export const WORKLOADS = [
+  'put',
+  'get',
+  'mixed',
+  'txn',
+  'watch',
+  ...(Object.keys(YCSB_WORKLOADS) as YcsbWorkload[]),
+] as const;
 export type Workload = (typeof WORKLOADS)[number];
 
 export const isYcsb = (workload: Workload): workload is YcsbWorkload => workload in YCSB_WORKLOADS;
+
+export function operationMix({ workload, readPercent }: BenchPlan): OperationMix {
+  if (isYcsb(workload)) return YCSB_WORKLOADS[workload];
+  const write = workload === 'txn' ? 'txn' : 'put';
+  return { read: 'get', write, readPercent: { put: 0, get: 100, mixed: readPercent, txn: 0, watch: 0 }[workload] };
+}
+
+/** Returns the kinds whose latencies a run reports. */
+export function kindsOf(plan: BenchPlan): string[] {
+  const { read, write, readPercent } = operationMix(plan);
+  const kinds = [readPercent > 0 && read, readPercent < 100 && write, plan.workload === 'watch' && 'delivery'];
+  return kinds.filter((kind) => kind !== false);
+}
 
 /** The rates to measure. `auto` measures a closed loop first, and then rates up to its throughput. */
 export type Sweep = 'auto' | readonly number[];
@@ -33,6 +54,8 @@ export interface BenchPlan {
   readonly workload: Workload;
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
+  readonly threads: number;
+  /** The total of all threads. */
   readonly connections: number;
   /** The number of operations in flight per connection. If `rate` is not zero, this is only an upper limit. */
   readonly inFlight: number;
@@ -43,19 +66,31 @@ export interface BenchPlan {
   readonly rate: number;
   readonly seconds: number;
   readonly warmupSeconds: number;
-  /** The warm-up also lasts until this many operations have succeeded. Default: 0. */
-  readonly warmupOperations?: number;
+  /** The warm-up also lasts until this many operations have succeeded. */
+  readonly warmupOperations: number;
+  readonly prefix: string;
   /** The number of distinct keys, before any inserts. */
   readonly keys: number;
+  /** Excludes the prefix. */
   readonly keyBytes: number;
   readonly valueBytes: number;
+  /** The fraction of each value that compression can remove. */
+  readonly compressibility: number;
   readonly distribution: Distribution;
-  /** If true, the first two characters of the keys cycle through 0-9 and a-z, to spread the load across shards. */
-  readonly spread?: boolean;
+  /** If true, every shard receives an equal part of the keys. */
+  readonly spread: boolean;
   /** The percentage of reads in the `mixed` workload. */
   readonly readPercent: number;
+  /** The number of keys that each transaction of the `txn` workload reads and writes. */
+  readonly txnKeys: number;
+  /** The percentage of those transactions that include the same key. */
+  readonly contentionPercent: number;
+  /** The number of watches that receive each write of the `watch` workload. */
+  readonly watchers: number;
   readonly consistency: 'linearizable' | 'stale';
-  /** If true, every key is written once before a workload that reads. */
+  /** If true, every key is written once before the warm-up, unless an earlier run has done so. */
   readonly fill: boolean;
+  /** If true, the keys are not deleted at the end. */
+  readonly keep: boolean;
   readonly seed: number;
 }

@@ -1,133 +1,174 @@
-// One run of `eraft bench`: connect, prefill the keys, then warm up and measure at each rate.
-import { setTimeout as delay } from 'node:timers/promises';
-import { Client, type ClientOptions } from '../../client/client.js';
-import type { KeyValue } from '../../client/key-value.js';
-import type { Io } from '../io.js';
-import { LoadGenerator, prefillKeys } from './load-generator.js';
-import { OperationSource } from './operation-source.js';
+// The phases of `eraft bench`: connect, claim the prefix, fill it, warm up and measure at each rate, and clean up.
+import { EraftError } from '../../base/errors.js';
+import { formatBytes, formatCount } from '../../base/format.js';
+import { Client } from '../../client/client.js';
+import { explainConnectError } from '../commands/client-options.js';
+import { EXIT } from '../exit.js';
+import type { HttpGetOptions } from '../http-get.js';
+import { type Io, write } from '../io.js';
+import { withStatusLine } from '../progress.js';
+import { cleanupCommand, Dataset } from './dataset.js';
+import { unlessAborted, withInterrupts } from './interrupts.js';
+import { measureSource } from './measure.js';
 import type { BenchPlan, Sweep } from './plan.js';
-import { Recorder } from './recorder.js';
-import { type BenchResult, type BenchResults, buildResult, formatDuration, startInterval } from './report.js';
+import { type BenchResult, describeLoop, describeSample } from './report.js';
+import { type ClusterDescription, describeCluster, observeServers } from './servers.js';
 import { runSweep } from './sweep.js';
-import { Timeline, type TimelineSample } from './timeline.js';
-import { warmupCondition } from './warmup.js';
+import { GeneratorThreads } from './threads.js';
+import { judge, type Thresholds } from './thresholds.js';
 
-/** How often a phase checks whether it is over. It divides a second, so that a phase ends on time. */
-const CHECK_INTERVAL_MS = 250;
+const PROGRESS_BAR_WIDTH = 20;
 
-/** The progress line on stderr. It is updated every second on a terminal, and printed every ten seconds otherwise. */
-class ProgressLine {
-  readonly #io: Io;
-  readonly #intervalMs: number;
-  #lastShownAt = performance.now();
-
-  constructor(io: Io) {
-    this.#io = io;
-    this.#intervalMs = io.stderr.isTTY === true ? 1_000 : 10_000;
-  }
-
-  isDue(): boolean {
-    return performance.now() - this.#lastShownAt >= this.#intervalMs;
-  }
-
-  show(text: string): void {
-    this.#lastShownAt = performance.now();
-    this.#io.stderr.write(this.#io.stderr.isTTY === true ? `\r\x1b[2K${text}` : `${text}\n`);
-  }
-
-  clear(): void {
-    if (this.#io.stderr.isTTY === true) this.#io.stderr.write('\r\x1b[2K');
-  }
+export interface Target {
+  readonly endpoints: readonly string[];
+  readonly connection: HttpGetOptions;
+  readonly prefix: string;
 }
 
-/** Runs the benchmark. Ctrl-C ends it early, and the results so far are returned. */
-export async function runBench(
-  plan: BenchPlan,
-  sweep: Sweep,
-  io: Io,
-  credentials: Pick<ClientOptions, 'token' | 'tls'> = {},
-): Promise<{ results: BenchResults; interrupted: boolean }> {
-  const clients = await Promise.all(
-    Array.from({ length: plan.connections }, () =>
-      Client.connect(plan.endpoints, { timeoutMs: plan.timeoutMs, ...credentials }),
-    ),
-  );
-  const progress = new ProgressLine(io);
-  const interrupt = new AbortController();
-  const onSignal = (): void => interrupt.abort();
-  process.once('SIGINT', onSignal);
-  try {
-    if (plan.fill && plan.workload !== 'put') {
-      await prefillKeys(plan, clients, (done) => {
-        if (progress.isDue()) progress.show(`filling: ${done} of ${plan.keys} keys`);
-      });
+export interface BenchJob {
+  readonly plan: BenchPlan;
+  readonly connection: HttpGetOptions;
+  readonly sweep: Sweep;
+  readonly thresholds: Thresholds;
+  /** Prints the results, and returns the exit code. It runs before the cleanup, which may take long. */
+  report(results: readonly BenchResult[], interrupted: boolean): Promise<number>;
+}
+
+interface Session {
+  readonly client: Client;
+  readonly dataset: Dataset;
+  readonly signal: AbortSignal;
+  startPhase(): AbortSignal;
+}
+
+/** Connects, and holds the lock of the prefix while `action` runs. */
+function withSession({ endpoints, connection, prefix }: Target, io: Io, action: (session: Session) => Promise<number>) {
+  return withInterrupts(io, `keys may be left. Delete them with ${cleanupCommand(prefix)}`, async (startPhase) => {
+    const signal = startPhase();
+    const client = await unlessAborted(Client.connect(endpoints, connection), signal).catch((error: unknown) => {
+      throw explainConnectError(error);
+    });
+    const dataset = new Dataset(client, prefix);
+    try {
+      await withStatusLine(io, () => `waiting for the lock of ${prefix}`, dataset.open(signal));
+      return await action({ client, dataset, signal, startPhase });
+    } finally {
+      await dataset.release();
+      await client.close({ timeoutMs: 1 });
     }
-    const source = new OperationSource(plan);
-    const measureStep = (step: BenchPlan) => measure(step, clients, source, progress, interrupt.signal);
-    const results = await runSweep(plan, sweep, measureStep, interrupt.signal);
-    return { results, interrupted: interrupt.signal.aborted };
-  } finally {
-    process.removeListener('SIGINT', onSignal);
-    progress.clear();
-    await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
-  }
-}
-
-/** Warms up and measures at one rate. */
-export async function measure(
-  plan: BenchPlan,
-  clients: readonly KeyValue[],
-  source: OperationSource,
-  progress: Pick<ProgressLine, 'isDue' | 'show'>,
-  interrupt: AbortSignal,
-): Promise<BenchResult> {
-  const warmupRecorder = new Recorder();
-  const recorder = new Recorder();
-  const loadGenerator = new LoadGenerator(plan, clients, warmupRecorder, source);
-  let running: Promise<void> | undefined;
-  await new Promise<void>((resolve, reject) => {
-    running = loadGenerator.run(resolve);
-    running.catch(reject);
   });
-  await sampleUntil('warm-up', warmupCondition(plan, warmupRecorder), warmupRecorder, progress, interrupt);
-  loadGenerator.setRecorder(recorder);
-  const finishInterval = startInterval();
-  const timeline = await sampleUntil(
-    plan.rate > 0 ? `${plan.workload} at ${plan.rate}/s` : plan.workload,
-    (elapsedMs) => elapsedMs >= plan.seconds * 1_000,
-    recorder,
-    progress,
-    interrupt,
-  );
-  const interrupted = interrupt.aborted;
-  // The operations in flight belong to the measurement. Otherwise a stall at its end would leave no trace.
-  loadGenerator.stop();
-  await running;
-  return { ...buildResult(plan, recorder, finishInterval(), loadGenerator.backlogMax), timeline, interrupted };
 }
 
-/** Shows the progress of a phase until it is over, and returns its timeline. */
-async function sampleUntil(
-  phase: string,
-  isOver: (elapsedMs: number) => boolean,
-  recorder: Recorder,
-  progress: Pick<ProgressLine, 'isDue' | 'show'>,
-  interrupt: AbortSignal,
-): Promise<TimelineSample[]> {
-  const started = performance.now();
-  const timeline = new Timeline(recorder);
-  while (!interrupt.aborted) {
-    const elapsedMs = performance.now() - started;
-    timeline.sampleIfDue(elapsedMs);
-    const sample = timeline.samples.at(-1);
-    if (sample && progress.isDue()) progress.show(`${phase} ${formatSample(sample)}  errors ${recorder.errors}`);
-    if (isOver(elapsedMs)) break;
-    const untilNextCheckMs = CHECK_INTERVAL_MS - (elapsedMs % CHECK_INTERVAL_MS);
-    await delay(untilNextCheckMs, undefined, { signal: interrupt }).catch(() => undefined);
+/** Returns whether all keys were deleted. Otherwise it explains how to delete the rest. */
+async function removeKeys(dataset: Dataset, prefix: string, io: Io, signal: AbortSignal): Promise<boolean> {
+  const progress = (): string => `deleted ${formatCount(dataset.deletedCount, 'key')}`;
+  try {
+    await withStatusLine(io, () => `cleaning up: ${progress()}`, dataset.remove(signal));
+    return true;
+  } catch (error) {
+    const cause = EraftError.is(error) ? error.message : 'the lock of the prefix was lost, and is not available';
+    const lines = [
+      `eraft: the cleanup ${progress()}, but the rest of the benchmark's keys under ${JSON.stringify(prefix)} remain`,
+      `  why:  ${signal.aborted ? 'it was interrupted' : cause}`,
+      `  do:   run ${cleanupCommand(prefix)}`,
+    ];
+    await write(io.stderr, `${lines.join('\n')}\n`);
+    return false;
   }
-  return timeline.samples;
 }
 
-function formatSample({ seconds, perSecond, p50Us = 0, p99Us = 0 }: TimelineSample): string {
-  return `${seconds} s  ${perSecond}/s  p50 ${formatDuration(p50Us)}  p99 ${formatDuration(p99Us)}`;
+function describeFill({ keys, prefix, keyBytes, valueBytes }: BenchPlan, filledCount: number): string {
+  const bar = '#'.repeat((PROGRESS_BAR_WIDTH * filledCount) / keys).padEnd(PROGRESS_BAR_WIDTH, '-');
+  const sizeOf = (count: number): string => formatBytes(count * (Buffer.byteLength(prefix) + keyBytes + valueBytes));
+  return `filling [${bar}] ${Math.floor((100 * filledCount) / keys)}%, ${sizeOf(filledCount)} of ${sizeOf(keys)}`;
+}
+
+async function measureStep(
+  threads: GeneratorThreads,
+  { plan, connection, thresholds }: BenchJob,
+  cluster: ClusterDescription,
+  io: Io,
+  signal: AbortSignal,
+): Promise<BenchResult> {
+  const { connections, inFlight, rate, seconds, warmupSeconds, warmupOperations } = plan;
+  const load = { callers: connections * inFlight, rate: rate > 0 ? rate : undefined };
+  let status = 'warming up';
+  let finishObserving: ReturnType<typeof observeServers> | undefined;
+  const measuring = measureSource(
+    threads,
+    { ...load, seconds, warmupSeconds, warmupOperations },
+    {
+      signal,
+      onStart() {
+        status = 'measuring';
+        finishObserving = observeServers(cluster, connection);
+      },
+      onSample(sample) {
+        status = describeSample(sample);
+      },
+    },
+  );
+  const measurement = await withStatusLine(io, () => `${describeLoop(plan)}: ${status}`, measuring);
+  const servers = (await finishObserving?.(measurement)) ?? { nodes: [] };
+  const misses = measurement.counters.misses ?? 0;
+  return { plan, cluster, ...measurement, misses, servers, thresholds: judge(measurement, rate, thresholds) };
+}
+
+async function generateLoad(job: BenchJob, { client, dataset, signal }: Session, io: Io): Promise<BenchResult[]> {
+  const { plan } = job;
+  const threads = new GeneratorThreads(plan, dataset.prefixes, job.connection);
+  signal.addEventListener('abort', () => threads.run('interrupt').catch(() => undefined));
+  try {
+    await unlessAborted(threads.run('connect'), signal);
+    try {
+      if (plan.fill && !dataset.isFilled) {
+        await withStatusLine(io, () => describeFill(plan, threads.filledCount), threads.run('fill'));
+        await dataset.markFilled(signal);
+      }
+      const cluster = await describeCluster(client, signal);
+      signal.throwIfAborted();
+      const measure = (step: BenchPlan) => measureStep(threads, { ...job, plan: step }, cluster, io, signal);
+      const results = await runSweep(plan, job.sweep, measure, signal);
+      // A step that was interrupted before its first sample has measured nothing.
+      return results.filter(({ interrupted, timeline }) => !interrupted || timeline.length > 0);
+    } finally {
+      // This waits for the writes in flight, which could otherwise be applied after the cleanup.
+      await threads.run('close');
+    }
+  } finally {
+    await threads.terminate();
+  }
+}
+
+/** Runs a benchmark, and returns its exit code. */
+export function runBench(job: BenchJob, io: Io): Promise<number> {
+  const { plan } = job;
+  const { endpoints, prefix } = plan;
+  const notify = (text: string) => write(io.stderr, `eraft: ${text}\n`);
+  return withSession({ endpoints, prefix, connection: job.connection }, io, async (session) => {
+    const { dataset, signal } = session;
+    if (dataset.isObsoleteFor(plan)) {
+      await notify(`deleting the keys that an unfinished run left under ${JSON.stringify(prefix)}`);
+      if (!(await removeKeys(dataset, prefix, io, signal))) return EXIT.failure;
+    }
+    if (dataset.exists) await notify(`reusing the keys of an earlier run under ${JSON.stringify(prefix)}`);
+    let [code, isClean]: [number, boolean] = [EXIT.failure, true];
+    try {
+      await dataset.claim(plan, signal);
+      code = await job.report(await generateLoad(job, session, io), signal.aborted);
+    } finally {
+      if (!plan.keep) isClean = await removeKeys(dataset, prefix, io, session.startPhase());
+      else if (dataset.exists) await notify(`kept the keys. Delete them with ${cleanupCommand(prefix)}`);
+    }
+    return code === EXIT.ok && !isClean ? EXIT.failure : code;
+  });
+}
+
+/** Deletes the keys that an earlier run kept or left behind. */
+export function runCleanup(target: Target, io: Io): Promise<number> {
+  return withSession(target, io, async ({ dataset, signal }) => {
+    if (!(await removeKeys(dataset, target.prefix, io, signal))) return EXIT.failure;
+    await write(io.stdout, `deleted ${formatCount(dataset.deletedCount, 'key')}\n`);
+    return EXIT.ok;
+  });
 }

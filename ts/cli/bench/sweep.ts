@@ -18,14 +18,12 @@ export async function runSweep<Result extends { readonly operations: number; rea
   sweep: Sweep,
   measure: (step: BenchPlan) => Promise<Result>,
   interrupt: AbortSignal,
-): Promise<[Result, ...Result[]]> {
+): Promise<Result[]> {
   const first = await measure({ ...plan, rate: sweep === 'auto' ? 0 : (sweep[0] ?? 0) });
-  const results: [Result, ...Result[]] = [first];
+  const results = [first];
   for (const rate of sweep === 'auto' ? ratesUpTo(first.perSecond) : sweep.slice(1)) {
     if (interrupt.aborted || results.at(-1)?.operations === 0) break;
-    const result = await measure({ ...plan, rate, warmupOperations: 0 });
-    // A step that was interrupted during its warm-up has measured nothing.
-    if (result.operations > 0 || !interrupt.aborted) results.push(result);
+    results.push(await measure({ ...plan, rate, warmupOperations: 0 }));
   }
   return results;
 }

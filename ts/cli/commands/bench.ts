@@ -1,34 +1,39 @@
-// `eraft bench`: the load generator.
+// `eraft bench`: the load generator, and the commands that compare its results and delete its keys.
 
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { Argument, type Command, Option } from 'commander';
-import { SPREAD_PREFIX_BYTES } from '../bench/keys.js';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
   type Distribution,
   isYcsb,
+  kindsOf,
   type Sweep,
   WORKLOADS,
   type Workload,
   YCSB_WORKLOADS,
 } from '../bench/plan.js';
+import type { BenchResult } from '../bench/report.js';
+import { parseAmount, parseLatencyLimit, type Thresholds } from '../bench/thresholds.js';
+import { bytes } from '../config/option-types.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import {
   addClientFlags,
   type ClientFlags,
   integerArgument,
+  resolveConnection,
   resolveEndpoints,
   resolveTimeout,
-  resolveTls,
-  resolveToken,
 } from './client-options.js';
 
 const RATE_MAX = 10_000_000;
+const KEYS_MAX = 2_000_000_000;
+const PREFIX_FLAG = ['--prefix <prefix>', 'the prefix of the keys of the benchmark', 'eraft-bench/'] as const;
 
 interface BenchFlags extends ClientFlags {
+  readonly threads: string;
   readonly connections: string;
   readonly inFlight: string;
   readonly rate: string;
@@ -37,60 +42,138 @@ interface BenchFlags extends ClientFlags {
   readonly duration: string;
   readonly warmup: string;
   readonly warmupOps: string;
+  readonly prefix: string;
   readonly keys: string;
+  readonly dataSize?: string;
   readonly keySize: string;
   readonly valueSize?: string;
+  readonly compressibility: string;
   readonly distribution?: Distribution;
   readonly spread?: boolean;
   readonly readPercent?: string;
+  readonly txnKeys?: string;
+  readonly contention?: string;
+  readonly watchers?: string;
   readonly consistency: BenchPlan['consistency'];
   readonly fill: boolean;
+  readonly keep?: boolean;
   readonly seed: string;
+  readonly maxErrors: string;
+  readonly maxLatency?: string;
+  readonly minThroughput?: string;
+}
+
+interface CompareFlags {
+  readonly tolerance: string;
+  readonly force?: boolean;
+  readonly json?: boolean;
+}
+
+/** Accepts `50` and `50%`. */
+const percentArgument = (name: string, text: string, max = 100): number =>
+  integerArgument(name, text.replace(/%$/, ''), 0, max);
+
+/** Keys end in digits, so a prefix that ended in one could share keys with a shorter prefix. */
+function prefixArgument(prefix: string): string {
+  if (/\D$/.test(prefix) && !prefix.startsWith('--')) return prefix;
+  throw invalidValue(
+    '--prefix',
+    prefix,
+    'it is empty, ends in a digit or looks like an option',
+    'use one like load-1/',
+  );
+}
+
+function rejectFlagsOfOtherWorkloads(workload: Workload, flags: BenchFlags): void {
+  for (const [flag, value, owner] of [
+    ['--read-percent', flags.readPercent, 'mixed'],
+    ['--txn-keys', flags.txnKeys, 'txn'],
+    ['--contention', flags.contention, 'txn'],
+    ['--watchers', flags.watchers, 'watch'],
+  ]) {
+    if (value === undefined || workload === owner) continue;
+    const message = `${flag} does not apply to the ${workload} workload`;
+    throw new UsageError(message, `only the ${owner} workload has this option`, `use that workload, or remove ${flag}`);
+  }
+}
+
+function keyCountFromOptions({ keys, dataSize }: BenchFlags, entryBytes: number): number {
+  if (dataSize === undefined) return integerArgument('--keys', keys, 1, KEYS_MAX);
+  let count: number;
+  try {
+    count = Math.ceil(Number(bytes(1).parse(dataSize)) / entryBytes);
+  } catch {
+    throw invalidValue('--data-size', dataSize, 'it must be a size such as 500MiB or 20GiB');
+  }
+  if (count <= KEYS_MAX) return count;
+  throw invalidValue('--data-size', dataSize, `it needs more than ${KEYS_MAX} keys`, 'raise --value-size');
+}
+
+function validateKeys({ workload, keys, keyBytes, threads, distribution }: BenchPlan): void {
+  // The number in a YCSB key is a 32-bit hash.
+  const keyBytesMin = String(isYcsb(workload) ? 2 ** 32 - 1 : keys - 1).length;
+  if (keyBytes < keyBytesMin) {
+    throw new UsageError(
+      `cannot generate ${keys} distinct keys of ${keyBytes} bytes`,
+      `each key needs at least ${keyBytesMin} bytes`,
+      isYcsb(workload) ? 'raise --key-size' : 'raise --key-size or lower --keys',
+    );
+  }
+  if (keys < threads && (workload === 'watch' || distribution === 'sequential'))
+    throw invalidValue('--keys', keys, 'each thread needs its own keys', 'raise --keys or lower --threads');
 }
 
 function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
-  if (flags.readPercent !== undefined && workload !== 'mixed') {
-    throw new UsageError(
-      `--read-percent does not apply to the ${workload} workload`,
-      'that workload has a fixed percentage of reads',
-      'use the mixed workload, or remove --read-percent',
-    );
-  }
+  rejectFlagsOfOtherWorkloads(workload, flags);
   // A YCSB record has ten fields of 100 bytes.
   const defaults = isYcsb(workload)
     ? { valueSize: '1000', distribution: YCSB_WORKLOADS[workload].distribution }
     : { valueSize: '128', distribution: 'uniform' as const };
-  const plan: BenchPlan = {
+  const threads = integerArgument('--threads', flags.threads, 1, 256);
+  const prefix = prefixArgument(flags.prefix);
+  const keyBytes = integerArgument('--key-size', flags.keySize, 1, 4_096 - Buffer.byteLength(prefix));
+  // The watch workload identifies each write by eight bytes of its value.
+  const valueBytesMin = workload === 'watch' ? 8 : 0;
+  const valueBytes = integerArgument('--value-size', flags.valueSize ?? defaults.valueSize, valueBytesMin, 1024 * 1024);
+  const isWriteOnly = workload === 'put' || workload === 'watch';
+  return {
     workload,
     endpoints: resolveEndpoints(flags, io),
     timeoutMs: resolveTimeout(flags, io),
-    connections: integerArgument('--connections', flags.connections, 1, 10_000),
+    threads,
+    connections: Math.max(threads, integerArgument('--connections', flags.connections, 1, 10_000)),
     inFlight: integerArgument('--in-flight', flags.inFlight, 1, 1_000_000),
     rate: integerArgument('--rate', flags.rate, 0, RATE_MAX),
     seconds: integerArgument('--duration', flags.duration, 1, 86_400),
     warmupSeconds: integerArgument('--warmup', flags.warmup, 0, 86_400),
     warmupOperations: integerArgument('--warmup-ops', flags.warmupOps, 0, 1_000_000_000),
-    keys: integerArgument('--keys', flags.keys, 1, 100_000_000),
-    keyBytes: integerArgument('--key-size', flags.keySize, 1, 4_096),
-    valueBytes: integerArgument('--value-size', flags.valueSize ?? defaults.valueSize, 0, 1024 * 1024),
+    prefix,
+    keys: keyCountFromOptions(flags, Buffer.byteLength(prefix) + keyBytes + valueBytes),
+    keyBytes,
+    valueBytes,
+    compressibility: percentArgument('--compressibility', flags.compressibility, 99) / 100,
     distribution: flags.distribution ?? defaults.distribution,
     spread: flags.spread === true,
-    readPercent: integerArgument('--read-percent', flags.readPercent ?? '50', 0, 100),
+    readPercent: percentArgument('--read-percent', flags.readPercent ?? '50'),
+    txnKeys: integerArgument('--txn-keys', flags.txnKeys ?? '2', 1, 1_000),
+    contentionPercent: percentArgument('--contention', flags.contention ?? '0'),
+    watchers: integerArgument('--watchers', flags.watchers ?? '1', 1, 10_000),
     consistency: flags.consistency,
-    fill: flags.fill,
+    fill: flags.fill && (!isWriteOnly || flags.dataSize !== undefined),
+    keep: flags.keep === true,
     seed: integerArgument('--seed', flags.seed, 0, 2 ** 32 - 1),
   };
-  // The number in a YCSB key is a 32-bit hash.
-  const keyBytesMin =
-    String(isYcsb(workload) ? 2 ** 32 - 1 : plan.keys - 1).length + (plan.spread === true ? SPREAD_PREFIX_BYTES : 0);
-  if (plan.keyBytes < keyBytesMin) {
-    throw new UsageError(
-      `cannot generate ${plan.keys} distinct keys of ${plan.keyBytes} bytes`,
-      `each key needs at least ${keyBytesMin} bytes`,
-      isYcsb(workload) ? 'raise --key-size' : 'raise --key-size or lower --keys',
-    );
-  }
-  return plan;
+}
+
+function thresholdsFromOptions(
+  { maxErrors, maxLatency, minThroughput, sweep }: BenchFlags,
+  plan: BenchPlan,
+): Thresholds {
+  const throughput = minThroughput === undefined ? undefined : parseAmount('--min-throughput', minThroughput);
+  if (throughput?.unit === 'percent' && plan.rate === 0 && sweep === undefined)
+    throw invalidValue('--min-throughput', minThroughput, 'a closed loop has no target rate', 'add --rate');
+  const latencies = maxLatency?.split(',').map((text) => parseLatencyLimit(text, kindsOf(plan))) ?? [];
+  return { errors: parseAmount('--max-errors', maxErrors), throughput, latencies };
 }
 
 function sweepFromOption(text: string): Sweep {
@@ -106,35 +189,60 @@ async function checkReportPath(path: string): Promise<void> {
   await access(existing === undefined ? dirname(path) : path, constants.W_OK);
 }
 
-async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<ExitCode> {
-  const plan = benchPlanFromOptions(workload, flags, io);
-  const sweep = flags.sweep === undefined ? [plan.rate] : sweepFromOption(flags.sweep);
-  if (flags.report !== undefined) await checkReportPath(flags.report);
-  const [{ runBench }, { describeMisses, renderResult, renderSweep }] = await Promise.all([
-    import('../bench/run.js'),
-    import('../bench/report.js'),
-  ]);
-  const { results, interrupted } = await runBench(plan, sweep, io, {
-    token: resolveToken(flags, io),
-    tls: resolveTls(flags, io),
-  });
-  if (flags.sweep === undefined) await writeResult(io, flags, results[0], renderResult(results[0]));
-  else await writeResult(io, flags, { steps: results, interrupted }, renderSweep(results, interrupted));
-  const withMisses = results.find(({ misses }) => misses > 0);
-  if (flags.json === true && withMisses) await write(io.stderr, `eraft: ${describeMisses(withMisses)}\n`);
+async function report(
+  steps: readonly BenchResult[],
+  interrupted: boolean,
+  flags: BenchFlags,
+  io: Io,
+): Promise<ExitCode> {
+  const [first, ...others] = steps;
+  if (first === undefined) return EXIT.failure;
+  const results = [first, ...others] as const;
+  const { describeProblems, renderResult, renderSweep } = await import('../bench/report.js');
+  if (flags.sweep === undefined) await writeResult(io, flags, first, renderResult(first));
+  else await writeResult(io, flags, { steps, interrupted }, renderSweep(results, interrupted));
+  if (flags.json === true) for (const text of describeProblems(results)) await write(io.stderr, `eraft: ${text}\n`);
   if (flags.report !== undefined) {
     const { renderHtmlReport } = await import('../bench/html-report.js');
     await writeFile(flags.report, await renderHtmlReport(results, interrupted && flags.sweep !== undefined));
   }
-  return results.every(({ operations }) => operations > 0) ? EXIT.ok : EXIT.failure;
+  if (steps.some(({ operations }) => operations === 0)) return EXIT.failure;
+  return steps.every(({ thresholds }) => thresholds.every(({ passed }) => passed)) ? EXIT.ok : EXIT.notFound;
 }
 
-export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  addClientFlags(
-    program.command('bench').addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS])),
-  )
-    .description('benchmark a cluster; writes numbered keys and does not delete them afterwards')
-    .option('--connections <number>', 'number of connections, each with its own client', '8')
+async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<number> {
+  const plan = benchPlanFromOptions(workload, flags, io);
+  validateKeys(plan);
+  const thresholds = thresholdsFromOptions(flags, plan);
+  const sweep = flags.sweep === undefined ? [plan.rate] : sweepFromOption(flags.sweep);
+  if (flags.report !== undefined) await checkReportPath(flags.report);
+  const { runBench } = await import('../bench/run.js');
+  const connection = resolveConnection(flags, io);
+  return runBench({ plan, connection, sweep, thresholds, report: (...results) => report(...results, flags, io) }, io);
+}
+
+async function compare(baseline: string, candidate: string, flags: CompareFlags, io: Io): Promise<ExitCode> {
+  const options = {
+    tolerancePercent: percentArgument('--tolerance', flags.tolerance, 1_000),
+    force: flags.force === true,
+  };
+  const { compareRuns, readRun, renderComparison } = await import('../bench/compare.js');
+  const readRuns = (paths: string) => Promise.all(paths.split(',').map(readRun));
+  const comparison = compareRuns(await readRuns(baseline), await readRuns(candidate), options);
+  await writeResult(io, flags, comparison, renderComparison(comparison));
+  return comparison.differences.some(({ verdict }) => verdict === 'regression') ? EXIT.notFound : EXIT.ok;
+}
+
+async function cleanup(flags: ClientFlags & { readonly prefix: string }, io: Io): Promise<number> {
+  const prefix = prefixArgument(flags.prefix);
+  const { runCleanup } = await import('../bench/run.js');
+  return runCleanup({ endpoints: resolveEndpoints(flags, io), connection: resolveConnection(flags, io), prefix }, io);
+}
+
+function addLoadFlags(command: Command): void {
+  command
+    .option('--threads <number>', 'number of generator threads', '1')
+    .option('--connections <number>', 'total number of connections; each thread has at least one', '8')
     .option('--in-flight <number>', 'operations in flight per connection; with --rate, the upper limit', '64')
     .option(
       '--rate <number>',
@@ -150,22 +258,66 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--duration <seconds>', 'duration of the measurement', '10')
     .option('--warmup <seconds>', 'minimum duration of the warm-up before the measurement', '2')
     .option('--warmup-ops <number>', 'minimum number of successful operations in the warm-up', '0')
-    .option('--keys <number>', 'number of distinct keys', '10000')
-    .option('--key-size <bytes>', 'size of each key', '16')
-    .option('--value-size <bytes>', 'size of each value (default: 128, or 1000 for YCSB)')
     .addOption(
       new Option('--distribution <kind>', 'key distribution; by default uniform, or that of the YCSB workload').choices(
         DISTRIBUTIONS,
       ),
     )
-    .option('--spread', 'vary the first two characters of the keys (0-9, a-z) to spread the load across shards')
     .option('--read-percent <number>', 'percentage of reads in the mixed workload (default: 50)')
+    .option('--txn-keys <number>', 'keys that each transaction of the txn workload reads and writes (default: 2)')
+    .option('--contention <percent>', 'percentage of those transactions that include the same key (default: 0)')
+    .option('--watchers <number>', 'watches that receive each write of the watch workload (default: 1)')
     .addOption(
       new Option('--consistency <kind>', 'read consistency').choices(['linearizable', 'stale']).default('linearizable'),
     )
+    .option('--seed <number>', 'random seed; the same seed produces the same sequence of keys', '1');
+}
+
+function addDataFlags(command: Command): void {
+  command
+    .option(...PREFIX_FLAG)
+    .option('--keys <number>', 'number of distinct keys', '10000')
+    .addOption(
+      new Option('--data-size <bytes>', 'first write this much data, such as 20GiB, instead of --keys').conflicts(
+        'keys',
+      ),
+    )
+    .option('--key-size <bytes>', 'size of each key, without the prefix', '16')
+    .option('--value-size <bytes>', 'size of each value (default: 128, or 1000 for YCSB)')
+    .option('--compressibility <percent>', 'percentage of each value that compression can remove', '0')
+    .option('--spread', "put keys in every shard, by writing the shard's first key before the prefix")
     .option('--no-fill', 'do not write all keys before a workload that reads')
-    .option('--seed <number>', 'random seed; the same seed produces the same sequence of keys', '1')
+    .option('--keep', 'do not delete the keys at the end, so that a later run can reuse them');
+}
+
+export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+  const command = addClientFlags(program.command('bench'))
+    .description('benchmark a cluster with keys under its own prefix; exits with 4 if a threshold is not met')
+    .addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS]));
+  addLoadFlags(command);
+  addDataFlags(command);
+  // If a repeated option replaced the earlier one, a threshold would be ignored without notice.
+  const appendLimits = (text: string, earlier?: string): string => (earlier ? `${earlier},${text}` : text);
+  command
+    .option('--max-errors <amount>', 'threshold for failed operations: a number, or a percentage such as 0.1%', '0')
+    .option('--max-latency <limits>', 'thresholds for percentiles, such as p99=20ms,get:p50=2ms', appendLimits)
+    .option('--min-throughput <amount>', 'threshold for operations per second, or a percentage of the target rate')
     .option('--report <file>', 'also write a self-contained HTML report with charts')
     .option('--json', 'print JSON')
     .action((workload: Workload, flags: BenchFlags) => run(() => bench(workload, flags, io)));
+  command
+    .command('compare')
+    .description('compare results that were saved with --json; exits with 4 if there is a regression')
+    .argument('<baseline>', 'a file, or the comma-separated files of repeated runs')
+    .argument('<candidate>', 'the same for the runs to judge')
+    .option('--tolerance <percent>', 'the largest change that counts as unchanged', '10')
+    .option('--force', 'compare runs even if their loads differ')
+    .option('--json', 'print JSON')
+    .action((baseline: string, candidate: string, flags: CompareFlags) =>
+      run(() => compare(baseline, candidate, flags, io)),
+    );
+  addClientFlags(command.command('cleanup'))
+    .description('delete the keys that a benchmark kept or left behind')
+    .option(...PREFIX_FLAG)
+    .action((flags: ClientFlags & { prefix: string }) => run(() => cleanup(flags, io)));
 }

@@ -151,7 +151,7 @@ export async function withClient<R>(
  * Replaces the default advice for ERAFT_UNAVAILABLE, which is to run `eraft status`: that command would fail to connect
  * too.
  */
-function explainConnectError(cause: unknown): unknown {
+export function explainConnectError(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_UNAVAILABLE') return cause;
   const advice =
     'start eraft (eraft serve or eraft cluster), or specify running nodes with --endpoints. If the nodes are still starting, retry';

@@ -1,0 +1,188 @@
+// Compares saved results, and tells a regression from noise.
+import { readFile } from 'node:fs/promises';
+import { UsageError } from '../exit.js';
+import { formatTable } from '../io.js';
+import type { Summary } from './measure.js';
+import type { BenchPlan } from './plan.js';
+import { type BenchResult, describeClusterOf, formatLatency, formatNumber } from './report.js';
+import { meanInterval, sum } from './statistics.js';
+import { failuresOf } from './thresholds.js';
+
+const CONFIDENCE = 0.95;
+/** These parts of a plan do not change the load. */
+const IGNORED_FIELDS: readonly string[] = [
+  'endpoints',
+  'timeoutMs',
+  'prefix',
+  'keep',
+  'fill',
+  'seed',
+  'seconds',
+  'warmupSeconds',
+  'warmupOperations',
+] satisfies (keyof BenchPlan)[];
+
+interface Metric {
+  readonly name: string;
+  readonly unit: 'per second' | 'microseconds';
+  /** If true, the figure can be missing for reasons other than unanswered operations. */
+  readonly isOptional?: boolean;
+  /** Returns undefined if the period has no such figure. */
+  of(period: Summary & Partial<BenchResult>): number | undefined;
+}
+
+export interface Difference {
+  readonly rate: number;
+  readonly name: string;
+  readonly unit: Metric['unit'] | 'percent';
+  readonly baseline: number | undefined;
+  readonly candidate: number | undefined;
+  readonly changePercent?: number;
+  /** The confidence interval of the change. Absent without enough samples. */
+  readonly intervalPercent?: readonly [low: number, high: number];
+  readonly verdict: 'regression' | 'improvement' | 'unchanged' | 'inconclusive';
+}
+
+export interface Comparison {
+  readonly clusters: { readonly baseline: string; readonly candidate: string };
+  readonly differences: readonly Difference[];
+  readonly warnings: readonly string[];
+}
+
+/** The steps of one saved run. */
+type Run = readonly BenchResult[];
+
+/** @throws UsageError unless the file has the complete output of `eraft bench --json`. */
+export async function readRun(path: string): Promise<Run> {
+  const refuse = (reason: string) =>
+    new UsageError(`cannot compare ${path}`, reason, 'save a complete run with eraft bench WORKLOAD --json > FILE');
+  const saved = await readFile(path, 'utf8')
+    .then(JSON.parse)
+    .catch((error: Error) => Promise.reject(refuse(error.message)));
+  const steps: Run = Array.isArray(saved?.steps) ? saved.steps : [saved];
+  if (steps.length === 0 || !steps.every((step) => step?.plan && step.batches && step.thresholds))
+    throw refuse('it is not a result of this version of eraft bench');
+  if (saved.interrupted) throw refuse('that run was interrupted');
+  return steps;
+}
+
+function planDifferences(first: Run, other: Run): string[] {
+  if (first.length !== other.length) return [`steps ${first.length} and ${other.length}`];
+  return first.flatMap(({ plan }, step) =>
+    Object.entries(plan).flatMap(([field, value]) => {
+      const otherValue = other[step]?.plan[field as keyof BenchPlan];
+      return IGNORED_FIELDS.includes(field) || value === otherValue ? [] : `${field} ${value} and ${otherValue}`;
+    }),
+  );
+}
+
+function metricsOf({ kinds }: BenchResult): Metric[] {
+  const latency = (kind: string, percentile: string): Metric => ({
+    name: `${kind} ${percentile}`,
+    unit: 'microseconds',
+    of: (period) => period.kinds[kind]?.percentilesOfAllUs[percentile],
+  });
+  return [
+    { name: 'throughput', unit: 'per second', of: ({ operations, seconds }) => operations / seconds || undefined },
+    ...Object.keys(kinds).flatMap((kind) => [latency(kind, 'p50'), latency(kind, 'p99')]),
+    {
+      name: 'server CPU per operation',
+      unit: 'microseconds',
+      isOptional: true,
+      of: ({ servers }) => servers?.cpuMicrosPerOperation,
+    },
+  ];
+}
+
+/**
+ * Returns the mean logarithm of a metric, and its margin of error. Logarithms make the noise relative.
+ *
+ * The margin comes from the variation between runs. A single run has only its batches. They are less correlated than
+ * its seconds (the method of batch means), but cannot show what differs from one run to the next.
+ */
+function estimate(metric: Metric, runs: readonly BenchResult[]): { mean: number; margin: number } {
+  const logarithmsOf = (periods: readonly Summary[]) => periods.map((period) => Math.log(metric.of(period) ?? NaN));
+  const samples = logarithmsOf(runs.length > 1 ? runs : (runs[0]?.batches ?? [])).filter(Number.isFinite);
+  const interval = samples.length > 1 ? meanInterval(samples, CONFIDENCE) : undefined;
+  return { mean: sum(logarithmsOf(runs)) / runs.length, margin: interval ? interval.high - interval.mean : NaN };
+}
+
+function compareMetric(metric: Metric, baseline: Run, candidate: Run, tolerancePercent: number) {
+  const [before, after] = [estimate(metric, baseline), estimate(metric, candidate)];
+  const toValue = (logarithm: number) => (Number.isNaN(logarithm) ? undefined : Math.exp(logarithm));
+  const values = {
+    name: metric.name,
+    unit: metric.unit,
+    baseline: toValue(before.mean),
+    candidate: toValue(after.mean),
+  };
+  const [change, margin] = [after.mean - before.mean, Math.hypot(before.margin, after.margin)];
+  if (Number.isNaN(change)) {
+    const isLost = values.baseline !== undefined && metric.isOptional !== true;
+    return { ...values, verdict: isLost ? 'regression' : 'inconclusive' } as const;
+  }
+  const toPercent = (logarithm: number): number => 100 * Math.expm1(logarithm);
+  const isWorse = metric.unit === 'per second' ? change < 0 : change > 0;
+  const isCertain = Math.abs(change) > margin;
+  let verdict: Difference['verdict'] = isWorse ? 'regression' : 'improvement';
+  if (!isCertain) verdict = 'inconclusive';
+  if (Math.abs(toPercent(change)) <= tolerancePercent) verdict = 'unchanged';
+  const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;
+  return { ...values, changePercent: toPercent(change), ...(margin >= 0 && { intervalPercent }), verdict };
+}
+
+/** Failures are not noise, so any increase beyond the tolerance is a regression. */
+function compareFailures(baselineRuns: Run, candidateRuns: Run, tolerancePercent: number) {
+  const percentOf = (runs: Run): number => sum(runs.map((run) => failuresOf(run).percent)) / runs.length;
+  const [baseline, candidate] = [percentOf(baselineRuns), percentOf(candidateRuns)];
+  const verdict = candidate > baseline * (1 + tolerancePercent / 100) ? 'regression' : 'unchanged';
+  return { name: 'errors', unit: 'percent', baseline, candidate, verdict } as const;
+}
+
+/** @throws UsageError if the runs have different loads, unless `force` is set. */
+export function compareRuns(
+  baselines: readonly Run[],
+  candidates: readonly Run[],
+  { tolerancePercent, force }: { tolerancePercent: number; force: boolean },
+): Comparison {
+  const [first = []] = baselines;
+  const mismatch = [...new Set([...baselines, ...candidates].flatMap((run) => planDifferences(first, run)))].join(', ');
+  if (mismatch !== '' && !force)
+    throw new UsageError('the runs have different loads', mismatch, 'repeat a run with equal options, or add --force');
+  const differences = first.flatMap((result, step) => {
+    const resultsOf = (runs: readonly Run[]): Run => runs.flatMap((run) => run[step] ?? []);
+    const sides = [resultsOf(baselines), resultsOf(candidates), tolerancePercent] as const;
+    const rows = [...metricsOf(result).map((metric) => compareMetric(metric, ...sides)), compareFailures(...sides)];
+    return rows.map((row) => ({ rate: result.plan.rate, ...row }));
+  });
+  const clusterOf = (runs: readonly Run[]): string => [...new Set(runs.flat().map(describeClusterOf))].join('; ');
+  const warnings = [
+    ...(mismatch === '' ? [] : [`the runs have different loads: ${mismatch}`]),
+    ...(baselines.length > 1 && candidates.length > 1
+      ? []
+      : ['the noise within a single run understates the noise between runs. Compare three or more runs on each side']),
+  ];
+  return { clusters: { baseline: clusterOf(baselines), candidate: clusterOf(candidates) }, differences, warnings };
+}
+
+export function renderComparison({ clusters, differences, warnings }: Comparison): string {
+  const formatChange = (percent: number): string => `${percent < 0 ? '' : '+'}${percent.toFixed(1)}%`;
+  const rows = differences.map(({ rate, name, unit, baseline, candidate, changePercent, intervalPercent, verdict }) => {
+    const format = (value: number | undefined): string => {
+      if (value === undefined || unit === 'microseconds') return formatLatency(value);
+      return unit === 'percent' ? `${formatNumber(value)}%` : `${formatNumber(Math.round(value))}/s`;
+    };
+    const change = changePercent === undefined ? '-' : formatChange(changePercent);
+    const interval = intervalPercent?.map(formatChange).join(' to ') ?? '-';
+    const load = rate > 0 ? `${formatNumber(rate)}/s` : 'closed loop';
+    return [load, name, format(baseline), format(candidate), change, interval, verdict];
+  });
+  const heading = ['load', 'metric', 'baseline', 'candidate', 'change', `${CONFIDENCE * 100}% interval`, 'verdict'];
+  const lines = [
+    `baseline:  ${clusters.baseline}`,
+    `candidate: ${clusters.candidate}`,
+    ...formatTable([heading, ...rows]),
+    ...warnings.map((text) => `warning: ${text}`),
+  ];
+  return `${lines.join('\n')}\n`;
+}

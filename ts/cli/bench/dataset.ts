@@ -1,0 +1,230 @@
+// The keys of a benchmark, and the record that identifies them as its own.
+//
+// SAFETY: a benchmark overwrites and deletes only its own keys.
+// Claim:   a key that existed before the first run, or that a run could not have generated, is never changed.
+// Why:     the record is written only after all its prefixes were found empty. It is written before the first key and
+//          deleted after the last, so it also describes the keys of a killed run. The cleanup deletes single keys that
+//          consist of a recorded prefix and a number of the recorded length, and never a range.
+// Assumes: no other client creates such keys while the record exists.
+// Tested:  test/cli/bench-safety.test.ts
+import { hostname } from 'node:os';
+import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import { formatKey } from '../../base/format-key.js';
+import type { ShardInfo } from '../../client/admin/placement.js';
+import type { Client } from '../../client/client.js';
+import type { Lock } from '../../client/key-value.js';
+import { UsageError } from '../exit.js';
+import { unlessAborted } from './interrupts.js';
+import { keyAt } from './keys.js';
+import { type BenchPlan, isYcsb } from './plan.js';
+
+const FORMAT = 'eraft bench 1';
+const LOCK_TTL_MS = 5_000;
+/** Long enough for the lock of a killed run to expire. */
+const LOCK_WAIT_MS = LOCK_TTL_MS + 1_500;
+const RELEASE_WAIT_MS = 1_000;
+const OTHER_PREFIX_ADVICE = 'choose an unused prefix with --prefix';
+
+const layoutOf = ({ workload, keys, keyBytes, valueBytes, compressibility, spread }: BenchPlan) => ({
+  keys,
+  keyBytes,
+  valueBytes,
+  compressibility,
+  spread,
+  ycsb: isYcsb(workload),
+});
+
+interface DatasetRecord {
+  readonly format: typeof FORMAT;
+  readonly layout: ReturnType<typeof layoutOf>;
+  /** Prefixes may be binary, so in this file they are strings with one character for each byte. */
+  readonly prefixes: readonly string[];
+  readonly isFilled: boolean;
+  readonly isKept: boolean;
+}
+
+const toBytes = (binary: string): Buffer => Buffer.from(binary, 'latin1');
+const toBinary = (bytes: Uint8Array | string): string => Buffer.from(bytes).toString('latin1');
+
+export const cleanupCommand = (prefix: string): string =>
+  `eraft bench cleanup --prefix '${prefix.replaceAll("'", "'\\''")}'`;
+
+/** Returns a prefix for each shard, such that all keys with that prefix are in the shard. Each ends with `prefix`. */
+function prefixesInShards(prefix: string, shards: readonly ShardInfo[]): string[] {
+  return shards.flatMap((shard) => {
+    const [start, end] = [toBinary(shard.start), shard.end && toBinary(shard.end)];
+    const fits = (each: string) => each >= start && (end === undefined || (each < end && !end.startsWith(each)));
+    return [prefix, ...['', '!', '\0'].map((separator) => start + separator + prefix)].find(fits) ?? [];
+  });
+}
+
+export class Dataset {
+  /** The number of keys that `remove` has deleted. */
+  deletedCount = 0;
+  readonly #client: Client;
+  readonly #prefix: string;
+  readonly #released = new AbortController();
+  #lock: Promise<Lock>;
+  #record: DatasetRecord | undefined;
+
+  /** Starts to acquire the lock that keeps two runs from sharing a prefix. Call `open` next, and `release` last. */
+  constructor(client: Client, prefix: string) {
+    this.#client = client;
+    this.#prefix = prefix;
+    this.#lock = this.#acquire(LOCK_WAIT_MS);
+  }
+
+  /** Whether the cluster may contain keys of a benchmark under this prefix. */
+  get exists(): boolean {
+    return this.#record !== undefined;
+  }
+
+  get isFilled(): boolean {
+    return this.#record?.isFilled === true;
+  }
+
+  get prefixes(): Uint8Array[] {
+    return this.#record?.prefixes.map(toBytes) ?? [];
+  }
+
+  /** Waits for the lock, and reads the record of an earlier run. */
+  async open(signal: AbortSignal): Promise<void> {
+    await unlessAborted(this.#lock, signal).catch((error: unknown) => this.#explainLockError(error));
+    const value = await this.#client.get(this.#recordKey, { signal });
+    this.#record = value && this.#parseRecord(value);
+  }
+
+  /**
+   * Returns whether the existing keys must be removed before `claim`, because they do not fit the plan.
+   *
+   * @throws UsageError if the user asked to keep those keys.
+   */
+  isObsoleteFor(plan: BenchPlan): boolean {
+    if (this.#record === undefined || isDeepStrictEqual(this.#record.layout, layoutOf(plan))) return false;
+    if (!this.#record.isKept) return true;
+    throw new UsageError(
+      `an earlier run kept different data under ${JSON.stringify(this.#prefix)}`,
+      `it has ${JSON.stringify(this.#record.layout)}, but this run needs ${JSON.stringify(layoutOf(plan))}`,
+      `repeat its options, ${OTHER_PREFIX_ADVICE}, or delete it with ${cleanupCommand(this.#prefix)}`,
+    );
+  }
+
+  /** @throws UsageError if a prefix contains keys that no benchmark has written. */
+  async claim(plan: BenchPlan, signal: AbortSignal): Promise<void> {
+    if (this.#record !== undefined) return this.#save({ ...this.#record, isKept: plan.keep }, signal);
+    const prefix = toBinary(this.#prefix);
+    const prefixes = plan.spread ? prefixesInShards(prefix, await this.#listShards(signal)) : [prefix];
+    await Promise.all([...new Set([prefix, ...prefixes])].map((each) => this.#assertUnused(each, signal)));
+    await this.#save({ format: FORMAT, layout: layoutOf(plan), prefixes, isFilled: false, isKept: plan.keep }, signal);
+  }
+
+  async markFilled(signal: AbortSignal): Promise<void> {
+    if (this.#record !== undefined) await this.#save({ ...this.#record, isFilled: true }, signal);
+  }
+
+  /** Deletes the keys, and then the record. After a failure, a later call deletes the rest. */
+  async remove(signal: AbortSignal): Promise<void> {
+    const record = this.#record;
+    if (record === undefined) return;
+    await unlessAborted(unlessAborted(this.#lock, AbortSignal.timeout(LOCK_WAIT_MS)), signal);
+    await this.#save({ ...record, isFilled: false, isKept: false }, signal);
+    for (const prefix of record.prefixes) await this.#deleteKeys(prefix, record.layout, signal);
+    await this.#client.delete(this.#recordKey, { signal });
+    this.#record = undefined;
+  }
+
+  /** Never rejects. If the cluster does not respond, the lock expires. */
+  async release(): Promise<void> {
+    this.#released.abort();
+    const released = this.#lock.then((lock) => lock.release());
+    await unlessAborted(released, AbortSignal.timeout(RELEASE_WAIT_MS)).catch(() => undefined);
+  }
+
+  get #recordKey(): string {
+    return `${this.#prefix}dataset`;
+  }
+
+  get #lockKey(): string {
+    return `${this.#prefix}lock`;
+  }
+
+  /** An outage is a valid part of a load test, so a lock that is lost is acquired again. */
+  async #acquire(timeoutMs?: number): Promise<Lock> {
+    const { signal } = this.#released;
+    const value = `process ${process.pid} on ${hostname()}`;
+    const lock = await this.#client.lock(this.#lockKey, { ttlMs: LOCK_TTL_MS, value, timeoutMs, signal });
+    lock.lost.addEventListener('abort', () => {
+      if (signal.aborted) return;
+      this.#lock = this.#acquire();
+      this.#lock.catch(() => undefined); // `remove` reports the failure.
+    });
+    return lock;
+  }
+
+  async #explainLockError(error: unknown): Promise<never> {
+    if (!EraftError.is(error)) throw error;
+    if (error.code === 'ERAFT_FORBIDDEN') {
+      const advice = 'choose a --prefix that you may read and write. eraft user whoami lists them';
+      throw new EraftError(error.code, `you may not write under ${JSON.stringify(this.#prefix)}\n  do:   ${advice}`);
+    }
+    if (error.code !== 'ERAFT_LOCK_TAKEN') throw error;
+    const holder = await this.#client.as('utf8', 'utf8').holder(this.#lockKey);
+    throw new UsageError(
+      `the prefix ${JSON.stringify(this.#prefix)} is in use`,
+      `the key ${JSON.stringify(this.#lockKey)} is held by ${JSON.stringify(holder?.value ?? 'another client')}`,
+      `wait until that run has ended, or ${OTHER_PREFIX_ADVICE}`,
+    );
+  }
+
+  /** Whoever may write the record must not be able to direct another user's cleanup at unrelated keys. */
+  #parseRecord(value: Uint8Array): DatasetRecord | undefined {
+    try {
+      const record = JSON.parse(Buffer.from(value).toString()) as DatasetRecord;
+      const isValid = record.format === FORMAT && record.prefixes.every((p) => p.endsWith(toBinary(this.#prefix)));
+      return isValid ? record : undefined;
+    } catch {
+      return undefined; // The key is another client's, so `claim` refuses the prefix.
+    }
+  }
+
+  async #save(record: DatasetRecord, signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted();
+    this.#record = record; // A put that fails may still have been applied.
+    await this.#client.put(this.#recordKey, JSON.stringify(record), { signal });
+  }
+
+  async #listShards(signal: AbortSignal): Promise<readonly ShardInfo[]> {
+    try {
+      return (await this.#client.cluster.shards({ signal })).shards;
+    } catch (error) {
+      if (!EraftError.is(error) || error.code !== 'ERAFT_FORBIDDEN') throw error;
+      const advice = 'use a token with that right, or omit --spread and split the shards inside your prefix';
+      throw new UsageError('--spread cannot list the shards', 'that needs the monitor right', advice);
+    }
+  }
+
+  async #assertUnused(prefix: string, signal: AbortSignal): Promise<void> {
+    for await (const { key } of this.#client.scan({ prefix: toBytes(prefix), keysOnly: true, limit: 2, signal })) {
+      if (toBinary(key) === toBinary(this.#lockKey)) continue;
+      throw new UsageError(
+        `the prefix ${formatKey(toBytes(prefix))} contains keys that eraft bench did not write`,
+        `the key ${formatKey(key)} exists, and no record of a benchmark includes it`,
+        OTHER_PREFIX_ADVICE,
+      );
+    }
+  }
+
+  async #deleteKeys(prefix: string, layout: DatasetRecord['layout'], signal: AbortSignal): Promise<void> {
+    const { keys, keyBytes, ycsb } = layout;
+    const last = ycsb ? '9'.repeat(keyBytes) : keyAt(keys - 1, keyBytes);
+    const range = { gte: toBytes(prefix + keyAt(0, keyBytes)), lte: toBytes(prefix + last) };
+    const isDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);
+    const scan = this.#client.scan({ ...range, keysOnly: true, skipLocks: true, skipCollections: true, signal });
+    for await (const page of scan.pages()) {
+      const own = page.filter(({ key }) => key.length === prefix.length + keyBytes && key.every(isDigit));
+      await unlessAborted(Promise.all(own.map(({ key }) => this.#client.delete(key))), signal);
+      this.deletedCount += own.length;
+    }
+  }
+}

@@ -1,0 +1,49 @@
+// Handles Ctrl-C and the other stop signals. The first one ends the current phase, and the second one exits at once.
+import { onAbort } from '../../client/abort.js';
+import type { Io } from '../io.js';
+import { exitStatusOfSignal } from '../process-group.js';
+import { stopSignals } from '../signals.js';
+
+/** Settles like `work`, but rejects as soon as `signal` aborts. The work itself continues. */
+export function unlessAborted<R>(work: Promise<R>, signal: AbortSignal): Promise<R> {
+  return new Promise((resolve, reject) => {
+    const removeListener = onAbort(signal, () => reject(signal.reason));
+    if (signal.aborted) reject(signal.reason);
+    work.then(resolve, reject).finally(removeListener);
+  });
+}
+
+/**
+ * Runs `action`, and returns its exit code, or that of the signal that interrupted it.
+ *
+ * @param exitAdvice - Printed if a second signal ends the process.
+ * @param action - Calls `startPhase` for a signal that aborts if the first interrupt arrives during that phase.
+ */
+export async function withInterrupts(
+  io: Io,
+  exitAdvice: string,
+  action: (startPhase: () => AbortSignal) => Promise<number>,
+): Promise<number> {
+  let phase = new AbortController();
+  let exitStatus: number | undefined;
+  const onSignal = (signal: NodeJS.Signals): void => {
+    const isRepeated = exitStatus !== undefined;
+    exitStatus = exitStatusOfSignal(signal);
+    io.stderr.write(`\neraft: ${isRepeated ? exitAdvice : 'interrupted. Press Ctrl-C again to exit at once'}\n`);
+    if (isRepeated) process.exit(exitStatus);
+    phase.abort();
+  };
+  for (const signal of stopSignals()) process.on(signal, onSignal);
+  try {
+    const code = await action(() => {
+      phase = new AbortController();
+      return phase.signal;
+    });
+    return exitStatus ?? code;
+  } catch (error) {
+    if (exitStatus === undefined) throw error;
+    return exitStatus;
+  } finally {
+    for (const signal of stopSignals()) process.off(signal, onSignal);
+  }
+}
