@@ -1,5 +1,7 @@
 // Runs `eraft bench` against real nodes: its exit codes, its workloads, and what it does to the keys of a cluster.
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { beforeEach, describe, test } from 'node:test';
 import type { BenchResult } from '../../ts/cli/bench/report.js';
@@ -205,6 +207,17 @@ test('a node that restarts during the measurement has no figures', () =>
     const { nodes, cpuMicrosPerOperation } = await finish(measured);
     assert.deepEqual([nodes.map((node) => 'unavailable' in node), cpuMicrosPerOperation], [[true], undefined]);
   }));
+
+test('Ctrl-C ends the wait for a node that does not answer', async () => {
+  const listener = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1');
+  await once(listener, 'listening');
+  const { port } = listener.address() as AddressInfo;
+  const session = Session.withPipes(argumentsOf(`put --timeout 3600000 --endpoints 127.0.0.1:${port}`), env);
+  await once(listener, 'connection');
+  session.process.kill('SIGINT');
+  assert.equal(await session.closed, 130);
+  listener.close();
+});
 
 test('a second Ctrl-C exits while the cleanup waits for a dead cluster', () =>
   withNode(async ({ server, client, environment }) => {

@@ -246,7 +246,7 @@ test('a change is a regression only if it exceeds both the tolerance and the noi
   for (const [latenciesMs, expected] of [
     [[13, 13.1, 12.9], 'regression'],
     [[7, 7.1, 6.9], 'improvement'],
-    [[10.5, 10.6, 10.4], 'unchanged'],
+    [[10.5, 10.6, 10.4], 'within tolerance'],
     [[8, 13, 21], 'inconclusive'],
   ] as const)
     assert.equal(verdictOf('put p99', baselines, await runsOf(latenciesMs)), expected);
@@ -267,5 +267,5 @@ test('new failures are a regression, and different loads are compared only by fo
   for (const name of ['errors', 'put p99']) assert.equal(verdictOf(name, [[good]], [[failing]]), 'regression');
   const larger = { ...good, plan: { ...PLAN, valueBytes: 11 } };
   assert.throws(() => verdictOf('put p99', [[good]], [[larger]]), UsageError);
-  assert.equal(verdictOf('put p99', [[good]], [[larger]], /* force */ true), 'unchanged');
+  assert.equal(verdictOf('put p99', [[good]], [[larger]], /* force */ true), 'within tolerance');
 });

@@ -4,7 +4,7 @@ import { UsageError } from '../exit.js';
 import { formatTable } from '../io.js';
 import type { Summary } from './measure.js';
 import type { BenchPlan } from './plan.js';
-import { type BenchResult, describeClusterOf, formatLatency, formatNumber } from './report.js';
+import { type BenchResult, describeCaveats, describeClusterOf, formatLatency, formatNumber } from './report.js';
 import { meanInterval, sum } from './statistics.js';
 import { failuresOf } from './thresholds.js';
 
@@ -40,7 +40,7 @@ export interface Difference {
   readonly changePercent?: number;
   /** The confidence interval of the change. Absent without enough samples. */
   readonly intervalPercent?: readonly [low: number, high: number];
-  readonly verdict: 'regression' | 'improvement' | 'unchanged' | 'inconclusive';
+  readonly verdict: 'regression' | 'improvement' | 'within tolerance' | 'inconclusive';
 }
 
 export interface Comparison {
@@ -126,7 +126,7 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
   const isCertain = Math.abs(change) > margin;
   let verdict: Difference['verdict'] = isWorse ? 'regression' : 'improvement';
   if (!isCertain) verdict = 'inconclusive';
-  if (Math.abs(toPercent(change)) <= tolerancePercent) verdict = 'unchanged';
+  if (Math.abs(toPercent(change)) <= tolerancePercent) verdict = 'within tolerance';
   const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;
   return { ...values, changePercent: toPercent(change), ...(margin >= 0 && { intervalPercent }), verdict };
 }
@@ -135,7 +135,7 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
 function compareFailures(baselineRuns: Run, candidateRuns: Run, tolerancePercent: number) {
   const percentOf = (runs: Run): number => sum(runs.map((run) => failuresOf(run).percent)) / runs.length;
   const [baseline, candidate] = [percentOf(baselineRuns), percentOf(candidateRuns)];
-  const verdict = candidate > baseline * (1 + tolerancePercent / 100) ? 'regression' : 'unchanged';
+  const verdict = candidate > baseline * (1 + tolerancePercent / 100) ? 'regression' : 'within tolerance';
   return { name: 'errors', unit: 'percent', baseline, candidate, verdict } as const;
 }
 
@@ -156,7 +156,15 @@ export function compareRuns(
     return rows.map((row) => ({ rate: result.plan.rate, ...row }));
   });
   const clusterOf = (runs: readonly Run[]): string => [...new Set(runs.flat().map(describeClusterOf))].join('; ');
+  const caveatOf = (side: string, runs: readonly Run[]): string[] =>
+    runs
+      .flat()
+      .flatMap(describeCaveats)
+      .slice(0, 1)
+      .map((text) => `a ${side} run had this ${text}`);
   const warnings = [
+    ...caveatOf('baseline', baselines),
+    ...caveatOf('candidate', candidates),
     ...(mismatch === '' ? [] : [`the runs have different loads: ${mismatch}`]),
     ...(baselines.length > 1 && candidates.length > 1
       ? []

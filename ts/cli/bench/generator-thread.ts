@@ -7,7 +7,7 @@ import { Client } from '../../client/client.js';
 import { type Load, LoadGenerator } from './generator.js';
 import { OperationSource, shareOf } from './operation-source.js';
 import { Recorder } from './tally.js';
-import type { Reply, Request, ThreadData } from './threads.js';
+import type { Command, Reply, Request, ThreadData } from './threads.js';
 
 const FILL_IN_FLIGHT = { puts: 1_000, bytes: 16 * MiB };
 const FILL_ATTEMPTS_MAX = 3;
@@ -18,7 +18,7 @@ const DRAIN_MS_MAX = 1_000;
 const { assignment, connection, filledCount } = workerData as ThreadData;
 const { plan } = assignment;
 
-function createCommands(clients: readonly Client[]) {
+function createCommands(clients: readonly Client[]): Record<Command, (load?: Load) => Promise<unknown>> {
   const recorder = new Recorder();
   const source = new OperationSource(assignment, clients, recorder);
   const generator = new LoadGenerator(source, recorder);
@@ -41,7 +41,7 @@ function createCommands(clients: readonly Client[]) {
   }
 
   return {
-    async connect(): Promise<void> {},
+    async connect(): Promise<void> {}, // Every command first waits for the connections.
     async fill(): Promise<void> {
       const { start, count } = shareOf(plan.keys, assignment);
       let next = start;
@@ -75,8 +75,6 @@ function createCommands(clients: readonly Client[]) {
     },
   };
 }
-
-export type Commands = ReturnType<typeof createCommands>;
 
 const connections = Array.from({ length: shareOf(plan.connections, assignment).count }, () =>
   Client.connect(plan.endpoints, connection),

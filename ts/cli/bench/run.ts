@@ -66,7 +66,10 @@ async function removeKeys(dataset: Dataset, prefix: string, io: Io, signal: Abor
     await withStatusLine(io, () => `cleaning up: ${progress()}`, dataset.remove(signal));
     return true;
   } catch (error) {
-    const cause = EraftError.is(error) ? error.message : 'the lock of the prefix was lost, and is not available';
+    // Without an EraftError, the wait for the lock has timed out.
+    const cause = EraftError.is(error)
+      ? error.message
+      : 'the cluster is unavailable, or another run has taken the prefix';
     const lines = [
       `eraft: the cleanup ${progress()}, but the rest of the benchmark's keys under ${JSON.stringify(prefix)} remain`,
       `  why:  ${signal.aborted ? 'it was interrupted' : cause}`,

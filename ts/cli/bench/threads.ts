@@ -3,7 +3,6 @@ import { Worker } from 'node:worker_threads';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
 import type { HttpGetOptions } from '../http-get.js';
 import type { Load, LoadSource } from './generator.js';
-import type { Commands } from './generator-thread.js';
 import type { Assignment } from './operation-source.js';
 import type { BenchPlan } from './plan.js';
 import { emptyTally, mergeTally, type Tally } from './tally.js';
@@ -15,9 +14,12 @@ export interface ThreadData {
   readonly filledCount: Uint32Array;
 }
 
+/** `interrupt` ends a fill and limits the wait for responses. `close` ends a fill and disconnects. */
+export type Command = 'connect' | 'fill' | 'start' | 'take' | 'stop' | 'interrupt' | 'close';
+
 export interface Request {
   readonly id: number;
-  readonly command: keyof Commands;
+  readonly command: Command;
   readonly load: Load | undefined;
 }
 
@@ -51,7 +53,7 @@ export class GeneratorThreads implements LoadSource {
   }
 
   /** Runs a command in all threads. */
-  async run(command: keyof Commands, load?: Load): Promise<unknown[]> {
+  async run(command: Command, load?: Load): Promise<unknown[]> {
     if (this.#crash !== undefined) throw this.#crash;
     const request = (worker: Worker): Promise<unknown> =>
       new Promise((resolve, reject) => {

@@ -310,7 +310,7 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .description('compare results that were saved with --json; exits with 4 if there is a regression')
     .argument('<baseline>', 'a file, or the comma-separated files of repeated runs')
     .argument('<candidate>', 'the same for the runs to judge')
-    .option('--tolerance <percent>', 'the largest change that counts as unchanged', '10')
+    .option('--tolerance <percent>', 'changes up to this size are never a regression', '10')
     .option('--force', 'compare runs even if their loads differ')
     .option('--json', 'print JSON')
     .action((baseline: string, candidate: string, flags: CompareFlags) =>
