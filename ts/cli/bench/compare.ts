@@ -165,6 +165,9 @@ export function compareRuns(
   const warnings = [
     ...caveatOf('baseline', baselines),
     ...caveatOf('candidate', candidates),
+    ...(differences.some(({ verdict }) => verdict === 'inconclusive')
+      ? ['an inconclusive row may hide a regression. Add runs, make them longer, or use quieter machines']
+      : []),
     ...(mismatch === '' ? [] : [`the runs have different loads: ${mismatch}`]),
     ...(baselines.length > 1 && candidates.length > 1
       ? []

@@ -8,7 +8,7 @@ import type { ClusterDescription, ServerFigures } from './servers.js';
 import { failuresOf, type Verdict } from './thresholds.js';
 
 /** A thread whose event loop is busier than this delays the operations and their responses. */
-const UTILIZATION_MAX = 0.9;
+const UTILIZATION_MAX = 0.85;
 
 export interface BenchResult extends Measurement {
   readonly plan: BenchPlan;
