@@ -18,7 +18,7 @@ apt_get() {
 
 packages=()
 has "${CHROMIUM:-chromium}" || packages+=(chromium fonts-dejavu-core)
-for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools spin systemd-analyze:systemd tclsh:tcl; do
+for entry in curl git ip:iproute2 jq openssl redis-cli:redis-tools spin systemd-analyze:systemd tclsh:tcl wrk; do
   has "${entry%:*}" || packages+=("${entry#*:}")
 done
 python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
@@ -72,6 +72,12 @@ if ! has go && has micromamba; then
   echo "Installing Go into $programs"
   micromamba create -qy -p "$programs/../go" -c conda-forge 'go-nocgo>=1.26'
   ln -sf ../go/bin/go "$programs"
+fi
+
+if ! has valkey-benchmark && has micromamba; then
+  echo "Installing valkey-benchmark into $programs"
+  micromamba create -qy -p "$programs/../valkey" -c conda-forge valkey-server
+  ln -sf ../valkey/bin/valkey-benchmark "$programs"
 fi
 
 # The backup tests use `rclone serve s3`, which the rclone of Debian 12 lacks.

@@ -96,6 +96,8 @@ const REQUIREMENTS = {
     'redis-cli',
     'redis-server',
     'systemd-analyze',
+    'valkey-benchmark',
+    'wrk',
     'Chromium',
   ],
   'docs/site': ['Chromium'],

@@ -66,8 +66,8 @@ async function testUndoDeletion(sandbox: Sandbox, takeSnippet: TakeSnippet): Pro
 async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { workstation } = await OperatedCluster.deploy(sandbox);
   // The last occurrence of an option wins, so these shorten the page's commands.
-  const shortened = (fragment: string): string =>
-    `${takeSnippet(fragment)} --duration 1 --warmup 0 --warmup-ops 20 --keys 200 --connections 1 --in-flight 4`;
+  const short = '--duration 1 --warmup 0 --warmup-ops 20 --connections 1 --in-flight 4';
+  const shortened = (fragment: string): string => `${takeSnippet(fragment)} ${short} --keys 200`;
   await workstation.run(shortened('bench put'), /closed loop.*no errors/s);
   await workstation.run(shortened('--rate 5000'), /from sending.*no errors/s);
   await workstation.run(shortened('--sweep auto'), /^closed loop +[1-9]/m);
@@ -78,6 +78,36 @@ async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise
     steps.map(({ plan, kinds, errors }) => [plan.rate, 'scan' in kinds, errors]),
     [500, 1_000, 2_000].map((rate) => [rate, true, {}]),
   );
+  // The page's limits suit an idle machine, so the gate may fail here. No machine meets the second limit.
+  const gate = shortened('--max-latency');
+  assert.ok([0, 4].includes((await workstation.tryRun(gate)).code));
+  assert.equal((await workstation.tryRun(`${gate} --max-latency p99=1us`)).code, 4);
+  for (const name of ['before-$i', 'after-$i'])
+    await workstation.run(takeSnippet(name).replace('; done', ` ${short} --keys 200; done`));
+  const compare = takeSnippet('bench compare');
+  await workstation.run(`${compare} || [ $? = 4 ]`, /put p99/);
+  const plant = '.seconds *= 1e9';
+  await workstation.run(`for i in 1 2 3; do jq '${plant}' before-$i.json > after-$i.json; done`);
+  await workstation.run(`${compare}; [ $? = 4 ]`, /throughput.*regression/);
+  await workstation.run(`${takeSnippet('--data-size').replace('20GiB', '200KiB')} ${short}`, /no errors/);
+  await workstation.run(takeSnippet('bench cleanup'), /deleted [1-9]/);
+  await workstation.run(shortened('bench txn'), /after conflicts/);
+  await workstation.run(shortened('bench watch'), /^delivery .*no errors/ms);
+  await testOtherLoadGenerators(sandbox, takeSnippet);
+}
+
+async function testOtherLoadGenerators(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await sandbox.addMachine(50);
+  await machine.start('eraft serve --redis-listen 127.0.0.1:6379');
+  await machine.retryUntil(READY_CHECK);
+  for (const command of [' SET ', ' GET '])
+    await machine.run(takeSnippet(command).replace('-n 200000', '-n 2000'), /requests per second/);
+  sandbox.writeFile('put.lua', takeSnippet('wrk.format'));
+  const withoutFailures = /^(?!.*Non-2xx).*Requests\/sec/s;
+  await machine.run(takeSnippet('-s put.lua').replace('30s', '2s'), withoutFailures);
+  await machine.run(takeSnippet('eraft put'));
+  await machine.run(takeSnippet('wrk -t').replace('30s', '2s'), withoutFailures);
+  await machine.run(takeSnippet('eraft delete'), /deleted [1-9]/);
 }
 
 async function testContinuousBackup(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
