@@ -21,7 +21,7 @@ const GROUPS = {
   quick: [
     ...['scenarios', 'kv', 'simulation/first-seeds', 'fuzz', 'client', 'placement', 'raft', 'simulation'],
     ...['multiraft', 'proto', 'transport', 'base', 'checks', 'mutants', 'state-machine/snapshots'],
-    'backup/catalog',
+    ...['backup/catalog', 'endurance'],
   ],
   sim: [
     ...[
@@ -103,6 +103,7 @@ const REQUIREMENTS = {
   'docs/site': ['Chromium'],
   'doctor/command': ['Linux', 'gcc', 'prlimit'],
   'embed/disk-full': ['Linux', 'user namespaces'],
+  'endurance/usage': ['Linux'],
   'examples/go': ['go'],
   'examples/python': ['eraft-python'],
   model: ['spin', 'gcc'],

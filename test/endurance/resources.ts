@@ -1,24 +1,24 @@
 // Samples the memory, file descriptors and disk space that an endurance run uses, and decides whether they grow.
 import { readdirSync } from 'node:fs';
-import { rssBytesOf } from '../../bench/lib/processes.js';
-import { median } from '../../bench/lib/rounds.js';
-import { diskBytesOf } from '../../bench/soak/resource-sampler.js';
-import { detectDrift, formatAmount, POINTS_MIN } from '../../bench/soak/verdict.js';
-import { LIMITS } from '../../ts/base/limits.js';
+import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { collectGarbage } from '../support/garbage.js';
 import { BACKUP_DIR } from './backups.js';
 import type { EnduranceCluster } from './cluster.js';
+import { detectDrift, median, POINTS_MIN } from './drift.js';
 import type { Report } from './report.js';
+import { diskBytesOf, rssBytesOf } from './usage.js';
 
 /** The change logs grow for their whole retention period, and RocksDB frees their oldest rows some time later. */
 const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
 /** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
 const FD_GROWTH_MAX = 32;
 const SERIES = [
-  ['nodeMemory', 'rss'],
-  ['clientMemory', 'rss'],
+  ['nodeMemory', 'memory'],
+  ['clientMemory', 'memory'],
   ['data', 'disk'],
 ] as const;
+
+const formatBytes = (bytes: number): string => `${(bytes / MiB).toFixed(1)} MiB`;
 
 /**
  * Returns the size of this process's live objects and buffers. Its RSS is unsuitable for detecting a leak in the clients,
@@ -55,7 +55,7 @@ export class Resources {
       backups: diskBytesOf(this.#report.path(BACKUP_DIR)),
     };
     const fdCount = readdirSync(`/proc/${pid}/fd`).length;
-    const formatted = Object.entries(sizes).map(([name, bytes]) => `${name} ${formatAmount('disk', bytes)}`);
+    const formatted = Object.entries(sizes).map(([name, bytes]) => `${name} ${formatBytes(bytes)}`);
     this.#report.log(`  resources: ${formatted.join(', ')}, file descriptors ${fdCount}`);
     if (performance.now() - this.#startedAt > WARM_UP_MS) this.#samples.push({ ...sizes, fdCount });
   }
@@ -67,9 +67,12 @@ export class Resources {
       return;
     }
     for (const [name, kind] of SERIES) {
-      const drift = detectDrift({ name, kind, values: this.#samples.map((sample) => sample[name]) });
-      const text = `median ${formatAmount(kind, drift.median)}, growth ${formatAmount(kind, drift.growth)}`;
-      this.#conclude(name, drift.verdict === 'drift', text);
+      const drift = detectDrift(
+        kind,
+        this.#samples.map((sample) => sample[name]),
+      );
+      const text = `median ${formatBytes(drift.median)}, growth ${formatBytes(drift.growth)}`;
+      this.#conclude(name, drift.hasDrifted, text);
     }
     const fdCounts = this.#samples.map(({ fdCount }) => fdCount);
     const [first, last] = [median(fdCounts.slice(0, POINTS_MIN)), median(fdCounts.slice(-POINTS_MIN))];
