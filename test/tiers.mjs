@@ -73,7 +73,8 @@ const GROUPS = {
 const REQUIREMENTS = {
   'backup/targets': ['rclone'],
   bench: ['Linux'],
-  'bench/collections': ['redis-server', 'redis-benchmark'],
+  'bench/lib': ['flock', 'git'],
+  'bench/scenarios': ['gcc', 'valkey-benchmark', 'valkey-server', 'wrk'],
   'checks/workflows': ['actionlint'],
   'cli/error-advice': ['Linux', 'gcc'],
   'cli/import-servers': ['etcd', 'redis-server'],

@@ -2,7 +2,6 @@
 import { closeSync, fdatasyncSync, openSync, readFileSync, realpathSync, rmSync, writeSync } from 'node:fs';
 import { arch, cpus, release, totalmem, type } from 'node:os';
 import { join } from 'node:path';
-import { median } from './rounds.js';
 
 export interface Machine {
   readonly cpu: string;
@@ -72,7 +71,8 @@ function measureFdatasync(dir: string): { overwriting: number; appending: number
         fdatasyncSync(file);
         durationsMs.push(performance.now() - started);
       }
-      return Math.round(median(durationsMs) * 1_000) / 1_000;
+      const medianMs = durationsMs.sort((a, b) => a - b)[PROBE_WRITES / 2] ?? Number.NaN;
+      return Math.round(medianMs * 1_000) / 1_000;
     };
     const appending = runPass();
     return { overwriting: runPass(), appending };
@@ -87,5 +87,5 @@ export function renderMachine(machine: Machine): string {
   const { cpu, cores, memoryBytes, kernel, fileSystem, node, fdatasyncMs } = machine;
   const memory = `${Math.round(memoryBytes / 2 ** 30)} GiB`;
   const sync = `4 KiB write + fdatasync: ${fdatasyncMs.overwriting} ms overwriting, ${fdatasyncMs.appending} ms appending`;
-  return `${cpu}, ${cores} cores, ${memory}, ${kernel}, Node ${node.slice(1)}\n${fileSystem}, ${sync}\n`;
+  return `${cpu}, ${cores} cores, ${memory}, ${kernel}, Node ${node.slice(1)}\n${fileSystem}, ${sync}`;
 }

@@ -1,32 +1,37 @@
 // Measures one case: the rate with benchmark.js, and the latency distribution with our own sampling.
 import Benchmark from 'benchmark';
+import { type Figures, RATE } from '../runner/scenario.js';
 import { distributionOf, sampleAwaited, sampleCalls } from './samples.js';
-import type { BenchCase, CaseMetrics } from './suite.js';
+import type { BenchCase } from './suite.js';
 
-/** @param seconds - The total duration, split evenly between benchmark.js and sampling. */
-export async function measureCase(benchCase: BenchCase, seconds: number): Promise<CaseMetrics> {
+/**
+ * Returns figures per unit. For a synchronous case, each sample is the mean of a short run of calls.
+ *
+ * @param seconds - The total duration, split evenly between benchmark.js and sampling.
+ */
+export async function measureCase(benchCase: BenchCase, seconds: number): Promise<Figures> {
   const halfSeconds = seconds / 2;
-  if ('sample' in benchCase) return toCaseMetrics(benchCase, await benchCase.sample(seconds), undefined);
+  if ('sample' in benchCase) return toFigures(benchCase, await benchCase.sample(seconds), undefined);
   const rate = await measureRate(benchCase, halfSeconds);
   const samplesNanos =
     'call' in benchCase
       ? sampleCalls(benchCase.call, halfSeconds)
       : await sampleAwaited(benchCase.asyncCall, halfSeconds);
-  return toCaseMetrics(benchCase, samplesNanos, rate);
+  return toFigures(benchCase, samplesNanos, rate);
 }
 
-function toCaseMetrics(
+function toFigures(
   { unitsPerCall }: BenchCase,
   samplesNanos: readonly number[],
   rate: { readonly hertz: number; readonly marginPercent: number } | undefined,
-): CaseMetrics {
+): Figures {
   const { mean, p50, p99 } = distributionOf(samplesNanos);
+  const micros = (nanos: number): number => nanos / 1_000 / unitsPerCall;
   return {
-    perSecond: rate === undefined ? undefined : rate.hertz * unitsPerCall,
-    marginPercent: rate?.marginPercent,
-    meanNanos: mean / unitsPerCall,
-    p50Nanos: p50 / unitsPerCall,
-    p99Nanos: p99 / unitsPerCall,
+    ...(rate && { [RATE]: rate.hertz * unitsPerCall, 'Margin of error, %': rate.marginPercent }),
+    'Mean, µs': micros(mean),
+    'p50, µs': micros(p50),
+    'p99, µs': micros(p99),
   };
 }
 

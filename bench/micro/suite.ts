@@ -1,4 +1,4 @@
-// The types that describe microbenchmarks and their results.
+// The types that describe microbenchmarks.
 
 /** A small operation that is measured by repeating it. */
 export type BenchCase = {
@@ -19,21 +19,6 @@ export interface Suite {
   readonly name: string;
   /** @param dir - An existing directory on a real disk, for the suite's data. */
   open(dir: string): Promise<{ readonly cases: readonly BenchCase[]; close(): Promise<void> }>;
-}
-
-/** The results of a case, per unit. */
-export interface CaseMetrics {
-  /** The rate that benchmark.js measured. Undefined for a case that times itself. */
-  readonly perSecond: number | undefined;
-  /** The margin of error of `perSecond`, in percent. */
-  readonly marginPercent: number | undefined;
-  /**
-   * This and the percentiles come from our own sampling. For synchronous cases, each sample is the mean of a short run
-   * of calls.
-   */
-  readonly meanNanos: number;
-  readonly p50Nanos: number;
-  readonly p99Nanos: number;
 }
 
 /** Creates a suite that has no resources to open or close. */

@@ -1,7 +1,7 @@
 // The SVG charts of the benchmarks page, drawn by Observable Plot.
 import * as Plot from '@observablehq/plot';
 import { parseHTML } from 'linkedom';
-import { formatNumber } from '../lib/report.js';
+import { formatNumber } from '../runner/tables.js';
 
 export interface Bar {
   /** The label of the group of bars to which this one belongs. */

@@ -1,55 +1,33 @@
-// Tests the benchmarks' shared code (bench/lib), as far as that is possible without a server.
+// Tests the processes, caches and limits that scenarios build on (bench/lib).
 import assert from 'node:assert/strict';
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { homedir, tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { test } from 'node:test';
-import { benchCommand, runBench, selectNames } from '../../bench/lib/command.js';
-import { cachedBuild } from '../../bench/lib/competitors.js';
-import { UsageError } from '../../bench/lib/errors.js';
+import { execFileSync } from 'node:child_process';
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import { buildOf, cliOf } from '../../bench/lib/builds.js';
+import { cachedBuild } from '../../bench/lib/cache.js';
+import { findCgroup, limitProcesses } from '../../bench/lib/cgroup.js';
+import { BenchError, UsageError } from '../../bench/lib/errors.js';
 import { fileSystemFromMountInfo } from '../../bench/lib/machine.js';
-import { CpuMeter, cpuMicrosOf, privateBytesOf, rssBytesOf } from '../../bench/lib/processes.js';
-import { formatNumber, formatRatio, ratio, renderTable } from '../../bench/lib/report.js';
-import { measureInterleaved, median, medianPerMetric } from '../../bench/lib/rounds.js';
+import { trackThreads } from '../../bench/lib/usage.js';
+import { startWorker } from '../../bench/lib/worker.js';
 import { Workspace } from '../../bench/lib/workspace.js';
+import { canSetLimits } from './limits.js';
+import { createWorkerMethods } from './worker-methods.js';
 
-test('the median is the middle value, or the mean of the two middle values', () => {
-  assert.equal(median([9, 1, 5]), 5);
-  assert.equal(median([4, 1, 2, 3]), 2.5);
-  assert.equal(median([7]), 7);
-  assert.throws(() => median([]), RangeError);
-});
+const WORKER_METHODS = new URL('worker-methods.js', import.meta.url).href;
 
-test('each metric gets its own median, and a missing metric stays undefined', () => {
-  const rounds = [
-    { perSecond: 10, p99Ms: 3, cpu: undefined },
-    { perSecond: 30, p99Ms: 1, cpu: undefined },
-    { perSecond: 20, p99Ms: 2, cpu: undefined },
-  ];
-  assert.deepEqual(medianPerMetric(rounds), { perSecond: 20, p99Ms: 2, cpu: undefined });
-});
-
-test('systems are measured alternately, and each round starts with a different system', async () => {
-  const order: string[] = [];
-  const system = (name: string, results: number[]) => ({
-    name,
-    measure: async () => {
-      order.push(name);
-      return { perSecond: results.shift() ?? 0 };
-    },
+/** Returns a workspace that also holds the cache directory until the test ends. */
+function withEmptyCache(t: TestContext): Workspace {
+  const workspace = Workspace.create('test');
+  const { env } = process;
+  process.env = { ...env, ERAFT_CACHE: workspace.child().dir };
+  t.after(() => {
+    process.env = env;
+    return workspace[Symbol.asyncDispose]();
   });
-  // Each element is `<system><round>:<perSecond>`.
-  const reported: string[] = [];
-  const measured = await measureInterleaved(
-    [system('a', [1, 5, 3]), system('b', [2, 2, 8])],
-    /* rounds */ 3,
-    (name, round, results) => reported.push(`${name}${round}:${results.perSecond}`),
-  );
-  assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
-  assert.deepEqual(reported, ['a1:1', 'b1:2', 'b2:2', 'a2:5', 'a3:3', 'b3:8']);
-  assert.equal(measured.a?.median.perSecond, 3);
-  assert.deepEqual(measured.b?.rounds, [{ perSecond: 2 }, { perSecond: 2 }, { perSecond: 8 }]);
-});
+  return workspace;
+}
 
 test('the file system of a directory is that of the longest matching mount point, and the later mount wins a tie', () => {
   // Lines of /proc/self/mountinfo. The fifth field is the mount point, and the file system type follows the dash.
@@ -65,122 +43,113 @@ test('the file system of a directory is that of the longest matching mount point
   assert.equal(fileSystemFromMountInfo(mounts, '/tmp/disk/a'), 'xfs');
 });
 
-test('the CPU meter reports the CPU time of any interval within the measurement', (t) => {
-  t.mock.timers.enable({ apis: ['Date', 'setInterval'], now: 1_000_000 });
-  let micros = 0;
-  const meter = new CpuMeter(() => micros);
-  t.mock.timers.tick(20);
-  micros = 10_000;
-  meter.stop();
-  assert.equal(meter.microsBetween(999_000, 1_001_000), 10_000);
-  // The meter interpolates between samples, so half of the 20 ms gets half of the CPU time.
-  assert.equal(meter.microsBetween(1_000_000, 1_000_010), 5_000);
-});
-
-test('the CPU meter throws if a process exited during the measurement', () => {
-  const meter = new CpuMeter(() => {
-    throw new Error('gone');
+test('a cached artifact is built only once, and a failed build leaves no partial files', async (t) => {
+  withEmptyCache(t);
+  const failing = cachedBuild('thing', /* fingerprint */ '1', async (targetDir) => {
+    writeFileSync(join(targetDir, 'half'), '');
+    throw new Error('no network');
   });
-  meter.stop();
-  assert.throws(() => meter.microsBetween(0, 1), /gone/);
+  await assert.rejects(failing, /no network/);
+  const build = t.mock.fn(async (targetDir: string) => writeFileSync(join(targetDir, 'whole'), ''));
+  const first = await cachedBuild('thing', '1', build);
+  assert.equal(await cachedBuild('thing', '1', build), first);
+  assert.ok(existsSync(join(first, 'whole')) && !existsSync(join(first, 'half')));
+  assert.equal(build.mock.callCount(), 1);
 });
 
-test('the CPU time and memory of the current process can be read', () => {
-  assert.ok(cpuMicrosOf([process.pid]) > 0);
-  assert.ok(rssBytesOf(process.pid) > 10_000_000);
-  assert.ok(privateBytesOf(process.pid) > 1_000_000);
-  assert.ok(privateBytesOf(process.pid) < rssBytesOf(process.pid));
-});
+/** Copies `version` into every kind of output, and appends it to the file that BUILD_LOG names. */
+const BUILD_SCRIPT = `
+  import fs from 'node:fs';
+  const version = fs.readFileSync('version', 'utf8');
+  fs.appendFileSync(process.env.BUILD_LOG, version);
+  for (const dir of ['build/ts/cli', 'native', 'node_modules']) fs.mkdirSync(dir, { recursive: true });
+  for (const file of ['build/ts/cli/main.js', 'native/addon.node', 'package.json']) fs.writeFileSync(file, version);`;
 
-test('tables align numbers to the right and text to the left', () => {
-  const text = renderTable(
-    ['work', 'in flight', 'ops/s'],
-    [
-      ['put', '1', '2,400'],
-      ['get-stale', '1000', '-'],
-    ],
+test('each commit is built once by its own script, and a later build does not change it', async (t) => {
+  const workspace = withEmptyCache(t);
+  const repository = workspace.child().dir;
+  const identity = ['-c', 'user.name=test', '-c', 'user.email=test@example.com'];
+  const git = (...args: string[]) => execFileSync('git', [...identity, ...args], { cwd: repository, stdio: 'pipe' });
+  git('init');
+  mkdirSync(join(repository, 'scripts'));
+  writeFileSync(join(repository, 'scripts/build.mjs'), BUILD_SCRIPT);
+  for (const version of ['a', 'b']) {
+    writeFileSync(join(repository, 'version'), version);
+    git('add', '.');
+    git('commit', '-m', version);
+  }
+  process.env.BUILD_LOG = join(workspace.dir, 'log');
+  const build = (revision: string) => buildOf(revision, workspace, () => undefined, repository);
+  const builds = [await build('HEAD~1'), await build('HEAD'), await build('HEAD^')];
+  const contents = builds.map((each) =>
+    [cliOf(each), join(each.root, 'native/addon.node')].map((file) => readFileSync(file, 'utf8')).join(''),
   );
-  assert.equal(
-    text,
-    'work       in flight  ops/s\n---------  ---------  -----\nput                1  2,400\nget-stale       1000      -\n',
-  );
+  assert.deepEqual(contents, ['aa', 'bb', 'aa']);
+  assert.equal(readFileSync(process.env.BUILD_LOG, 'utf8'), 'ab');
+  for (const revision of ['no-such-branch', '--all', repository]) await assert.rejects(build(revision), UsageError);
 });
 
-test('numbers are formatted with about three significant digits, and missing ones as a dash', () => {
-  assert.deepEqual([14_900.4, 63.94, 7.123, 0.3456, 0, undefined].map(formatNumber), [
-    '14,900',
-    '63.9',
-    '7.12',
-    '0.346',
-    '0',
-    '-',
+test('closing a workspace ends its processes and deletes its directory, and leaves its parent alone', async () => {
+  await using parent = Workspace.create('test');
+  const workspace = parent.child();
+  const [outer, inner] = [parent.start('sleep', ['60']), workspace.child().start('sleep', ['60'])];
+  assert.equal(await workspace.run(process.execPath, ['-e', 'console.log(1)']), '1\n');
+  await assert.rejects(
+    workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']),
+    /exit 3.*why/s,
+  );
+  await workspace[Symbol.asyncDispose]();
+  assert.deepEqual([inner.running, existsSync(workspace.dir)], [false, false]);
+  assert.deepEqual([outer.running, existsSync(parent.dir)], [true, true]);
+});
+
+test("a worker's calls return its results, and reject if it throws or exits", async () => {
+  await using workspace = Workspace.create('test');
+  const worker = await startWorker(workspace, WORKER_METHODS, createWorkerMethods, 10);
+  assert.deepEqual(await Promise.all([worker.add(1), worker.add(Infinity)]), [11, Infinity]);
+  await assert.rejects(worker.fail(), BenchError);
+  await assert.rejects(worker.exit(), BenchError);
+  await assert.rejects(worker.add(1), BenchError);
+});
+
+test('CPU time is attributed to the thread that used it, even if that thread has exited', async () => {
+  await using workspace = Workspace.create('test');
+  const worker = await startWorker(workspace, WORKER_METHODS, createWorkerMethods, 0);
+  const read = trackThreads({ role: [worker.pid] });
+  await worker.useCpu(200_000);
+  await worker.useCpuInThread(200_000);
+  const micros = read();
+  for (const kind of ['main', 'exited']) assert.ok((micros[`role: ${kind}`] ?? 0) > 100_000, JSON.stringify(micros));
+});
+
+const MOUNTS = `39 36 0:35 / /cg/cpuset rw - cgroup cgroup rw,cpuset
+37 36 0:33 /container /cg/cpu rw shared:9 - cgroup cgroup rw,cpu,cpuacct
+46 36 0:42 / /cg/unified rw - cgroup2 cgroup2 rw`;
+
+test("a process's cgroup is found in the hierarchy that has the cpu controller", () => {
+  assert.deepEqual(findCgroup('cpu', '3:cpuset:/\n2:cpu,cpuacct:/container/job\n0::/', MOUNTS), {
+    version: 1,
+    dir: '/cg/cpu/job',
+  });
+  assert.deepEqual(findCgroup('cpu', '3:cpuset:/\n0::/job', MOUNTS), { version: 2, dir: '/cg/unified/job' });
+  assert.equal(findCgroup('cpu', '2:cpu,cpuacct:/elsewhere', MOUNTS), undefined);
+  assert.equal(findCgroup('cpu', '0::/job', ''), undefined);
+});
+
+test('a process that exceeds its memory limit is killed, and the cgroup is removed afterwards', async (t) => {
+  if (!(await canSetLimits())) return t.skip('this user cannot create cgroups');
+  await using workspace = Workspace.create('test');
+  const limited = workspace.child();
+  const hog = limited.start(process.execPath, [
+    '-e',
+    'process.stdin.on("data", () => Buffer.alloc(2 ** 29, 1) && process.exit())',
   ]);
-  assert.equal(formatRatio(ratio(120_000, 15_000)), '8.00×');
-  assert.equal(ratio(1, 0), undefined);
-});
-
-test('--only keeps the default order and rejects unknown names', () => {
-  assert.deepEqual(selectNames(['put', 'get', 'scan'], ['get', 'put']), ['put', 'get']);
-  assert.deepEqual(selectNames(['put', 'get'], undefined), ['put', 'get']);
-  assert.throws(() => selectNames(['put', 'get'], ['putt']), UsageError);
-  assert.throws(() => selectNames(['put', 'get'], []), UsageError);
-});
-
-test('invalid options exit with code 2 without running the benchmark', async () => {
-  const invalid = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/dir/x.json']];
-  for (const argv of invalid) {
-    const command = benchCommand('test', 'a test', /* caseNames */ ['put'], { rounds: 3, seconds: 5 });
-    command.configureOutput({ writeErr: () => undefined });
-    assert.equal(
-      await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')),
-      2,
-      argv.join(' '),
-    );
-  }
-});
-
-test('a cached artifact is built only once, and a failed build leaves no partial files', async () => {
-  const cacheDir = mkdtempSync(join(tmpdir(), 'eraft-bench-'));
-  const originalCache = process.env.ERAFT_CACHE;
-  process.env.ERAFT_CACHE = cacheDir;
-  try {
-    const failing = cachedBuild('thing', /* fingerprint */ '1', async (targetDir) => {
-      writeFileSync(join(targetDir, 'half'), '');
-      throw new Error('no network');
-    });
-    await assert.rejects(failing, /no network/);
-    let buildCount = 0;
-    const build = async (targetDir: string): Promise<void> => {
-      buildCount += 1;
-      writeFileSync(join(targetDir, 'whole'), '');
-    };
-    const first = await cachedBuild('thing', '1', build);
-    assert.equal(await cachedBuild('thing', '1', build), first);
-    assert.ok(existsSync(join(first, 'whole')) && !existsSync(join(first, 'half')));
-    assert.equal(buildCount, 1);
-  } finally {
-    if (originalCache === undefined) delete process.env.ERAFT_CACHE;
-    else process.env.ERAFT_CACHE = originalCache;
-    rmSync(cacheDir, { recursive: true });
-  }
-});
-
-test('closing a workspace stops its child processes and deletes its directory', async () => {
-  const parent = mkdtempSync(join(homedir(), '.eraft-bench-test-'));
-  try {
-    const workspace = new Workspace('test', parent);
-    const sleeper = workspace.start('sleep', ['60']);
-    const { stdout, cpuMicros } = await workspace.run(process.execPath, ['-e', 'console.log(1)']);
-    assert.equal(stdout, '1\n');
-    assert.ok(cpuMicros > 0);
-    await assert.rejects(
-      workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']),
-      /exit 3.*why/s,
-    );
-    assert.ok(sleeper.running && existsSync(workspace.dir));
-    await workspace.close();
-    assert.ok(!sleeper.running && !existsSync(workspace.dir));
-  } finally {
-    rmSync(parent, { recursive: true });
-  }
+  limitProcesses(limited, [hog.pid], { controller: 'memory', bytes: 2 ** 27 });
+  const proc = (file: string): string => readFileSync(`/proc/${hog.pid}/${file}`, 'utf8');
+  const dir = findCgroup('memory', proc('cgroup'), proc('mountinfo'))?.dir ?? '';
+  hog.handle.stdin?.write('start');
+  await hog.exited;
+  assert.equal(hog.handle.signalCode, 'SIGKILL');
+  await limited[Symbol.asyncDispose]();
+  assert.ok(!readdirSync(dirname(dir)).includes(`eraft-bench-${hog.pid}`));
 });

@@ -35,12 +35,9 @@ async function assertAcceptsOptions(program: string, line: string): Promise<void
 
 export const NOT_RUN: readonly SkippedCommand[] = [
   {
-    pattern: /^npm run bench:(\w+)(?: -- (.*))?$/,
-    reason: 'the benchmarks take hours and need an idle machine',
-    check(name, options) {
-      assertHasScript(`bench:${name}`);
-      return options && assertAcceptsOptions(`build/bench/${name}/main.js`, options);
-    },
+    pattern: /^npm run bench -- (.*)$/,
+    reason: 'the benchmarks need an idle machine; test/bench runs each scenario with little data',
+    check: (options) => assertAcceptsOptions('build/bench/main.js', options),
   },
   {
     pattern: /^npm run test:simulate -- (.*)$/,

@@ -12,7 +12,7 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { cachedBuild } from '../../../bench/lib/competitors.js';
+import { cachedBuild } from '../../../bench/lib/cache.js';
 import { Workspace } from '../../../bench/lib/workspace.js';
 import { Store } from '../../../ts/index.js';
 import { freePort } from '../../support/ports.js';
@@ -100,7 +100,7 @@ const { values } = parseArgs({
   },
   allowPositionals: false,
 });
-const workspace = new Workspace('suite');
+const workspace = Workspace.create('suite');
 const dataDir = mkdtempSync(join(values.data ?? workspace.dir, 'data-'));
 process.once('exit', () => rmSync(dataDir, { recursive: true, force: true }));
 try {
@@ -130,5 +130,5 @@ try {
     );
   }
 } finally {
-  await workspace.close();
+  await workspace[Symbol.asyncDispose]();
 }

@@ -1,0 +1,23 @@
+import { defineScenario, keysOption, type StartSystem } from '../runner/scenario.js';
+import { startFilledCluster } from '../systems/driver.js';
+import type { Load } from '../systems/load.js';
+
+const withShards =
+  (shards: number): StartSystem<Load, 'keys'> =>
+  async (context) => {
+    const { driver } = await startFilledCluster(context, { keys: context.options.keys, valueBytes: 256 }, { shards });
+    return (load, turn) => driver.measure(load, turn);
+  };
+
+export default defineScenario({
+  summary: 'the same puts on three nodes with 64, 8 and 1 shards',
+  rounds: 3,
+  seconds: 5,
+  isDivisible: true,
+  options: { keys: keysOption(100_000) },
+  cases: {
+    'put, 512 callers': { operation: 'put', callers: 512, connections: 8 },
+    'put, 5000 per second': { operation: 'put', callers: 512, connections: 8, rate: 5_000 },
+  } as Record<string, Load>,
+  systems: { '64 shards': withShards(64), '8 shards': withShards(8), '1 shard': withShards(1) },
+});

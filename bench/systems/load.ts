@@ -1,0 +1,135 @@
+// Sends the operations of a scenario with the generator of `eraft bench`. This code runs in a worker process, beside
+// the client or the embedded store that it calls.
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { type Measurement, measure, type Schedule } from '../../ts/cli/bench/measure.js';
+import { valueGenerator } from '../../ts/cli/bench/values.js';
+import type { KeyValue } from '../../ts/client.js';
+import { type Build, importClient } from '../lib/builds.js';
+import type { Credentials } from './eraft-cluster.js';
+
+export const KEY_BYTES = 8;
+const FILL = { callers: 512, connections: 8 };
+/** A store that answers from memory resolves its promises at once, and would keep the generator's timers from firing. */
+const CALLS_PER_TURN_MAX = 4_096;
+const CONNECTIONS_OPENED_AT_ONCE = 100;
+const TIMEOUT_MS = 60_000;
+
+/** Every value is distinct and incompressible. */
+export interface DataSet {
+  readonly keys: number;
+  readonly valueBytes: number;
+}
+
+export const keyAt = (index: number): string => String(index).padStart(KEY_BYTES, '0');
+
+/** Returns a data set whose values have this total size. They are large, so that gigabytes take minutes to write. */
+export const dataSetOfSize = (bytes: number): DataSet => ({ keys: Math.ceil(bytes / 4_000), valueBytes: 4_000 });
+
+interface Inputs {
+  key(): string;
+  value(): Uint8Array;
+}
+
+const OPERATIONS = {
+  put: (kv, { key, value }) => kv.put(key(), value()),
+  get: async (kv, { key }) => expect('the key is missing', (await kv.get(key())) !== undefined),
+  'conditional put': async (kv, inputs) => {
+    const key = inputs.key();
+    const { ok } = await kv.transact([{ put: key, value: inputs.value() }], { when: [{ key, exists: true }] });
+    expect('the key is missing', ok);
+  },
+  'two puts': (kv, { key, value }) => kv.transact([key(), key()].map((put) => ({ put, value: value() }))),
+  'read and write': (kv, inputs) => {
+    const key = inputs.key();
+    return kv.transaction(async (tx) => {
+      await tx.get(key);
+      tx.put(key, inputs.value());
+    });
+  },
+} satisfies Record<string, (kv: KeyValue, inputs: Inputs) => Promise<unknown>>;
+
+/** The generator counts errors by their code or name. */
+function expect(problem: string, isAsExpected: boolean): void {
+  if (!isAsExpected) throw Object.assign(new Error(problem), { name: problem });
+}
+
+export interface Load extends Pick<Schedule, 'callers' | 'rate'> {
+  readonly operation: keyof typeof OPERATIONS;
+  /** The callers share this many connections. Default: one each, up to 100. */
+  readonly connections?: number;
+  /** Limits the load to this many keys. Default: all. */
+  readonly keys?: number;
+}
+
+/** A load ends after a time, or after a number of operations. */
+export type Extent = { readonly seconds: number } | { readonly operations: number };
+
+const greatestCommonDivisor = (a: number, b: number): number => (b === 0 ? a : greatestCommonDivisor(b, a % b));
+
+/** Returns a generator that cycles through all indexes below `count`, in an order that scatters neighbours. */
+function scatteredIndexes(count: number): () => number {
+  let stride = Math.ceil(count * 0.618_033_988_7);
+  while (greatestCommonDivisor(stride, count) !== 1) stride++;
+  let index = 0;
+  return () => {
+    index = (index + stride) % count;
+    return index;
+  };
+}
+
+/** @param connect - Returns at least this many connections, or else all that the store has. */
+export function createLoadMethods(data: DataSet, connect: (count: number) => Promise<readonly KeyValue[]>) {
+  const value = valueGenerator({ bytes: data.valueBytes, compressibility: 0, seed: process.pid });
+  const nextUnwritten = scatteredIndexes(data.keys);
+  const running = new Set<AbortController>();
+
+  async function send(load: Load, extent: Extent, key: () => string): Promise<Measurement> {
+    const wanted = load.connections ?? Math.min(load.callers, 100);
+    const stores = (await connect(wanted)).slice(0, wanted);
+    const [operation, inputs, end] = [OPERATIONS[load.operation], { key, value }, new AbortController()];
+    const { seconds, operations } = { seconds: Infinity, operations: Infinity, ...extent };
+    let sent = 0;
+    const sendOne = (_: string, caller: number): Promise<unknown> => {
+      if (++sent === operations) end.abort();
+      const result = operation(stores[caller % stores.length] as KeyValue, inputs);
+      return sent % CALLS_PER_TURN_MAX === 0 ? result.then(() => nextTurn()) : result;
+    };
+    running.add(end);
+    const source = { chooseKind: () => load.operation, send: sendOne };
+    const schedule = { ...load, callers: Math.min(load.callers, operations), seconds };
+    return measure(schedule, source, { signal: end.signal }).finally(() => running.delete(end));
+  }
+
+  return {
+    /** Writes the next `keys` keys of a fixed order, which starts again after it has visited every key. */
+    write: (keys: number) => send({ operation: 'put', ...FILL }, { operations: keys }, () => keyAt(nextUnwritten())),
+    /** Sends operations on uniformly random keys. */
+    run: (load: Load, extent: Extent) =>
+      send(load, extent, () => keyAt(Math.floor(Math.random() * Math.min(load.keys ?? Infinity, data.keys)))),
+    /** Ends all loads early. */
+    stop(): void {
+      for (const end of running) end.abort();
+    },
+  };
+}
+
+export type LoadMethods = ReturnType<typeof createLoadMethods>;
+
+/** Connects the client of a build. Connections are opened on demand, and stay open. */
+export async function connectClients(
+  build: Build,
+  endpoints: readonly string[],
+  credentials: Credentials,
+  data: DataSet,
+): Promise<LoadMethods> {
+  const { Client } = await importClient(build);
+  const connect = () => Client.connect(endpoints, { ...credentials, timeoutMs: TIMEOUT_MS });
+  const clients: KeyValue[] = [];
+  return createLoadMethods(data, async (count) => {
+    while (clients.length < count) {
+      const length = Math.min(CONNECTIONS_OPENED_AT_ONCE, count - clients.length);
+      clients.push(...(await Promise.all(Array.from({ length }, connect))));
+    }
+    return clients;
+  });
+}
