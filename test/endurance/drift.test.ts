@@ -61,6 +61,17 @@ test('disk usage that rises and falls with log compaction is steady; usage that 
   assert.ok(drifts('disk', (i) => (300 + 20 * i) * MiB));
 });
 
+test('rising latency is drift only if it triples and also grows by more than 250 ms', () => {
+  const rises = (fromMs: number, toMs: number) =>
+    drifts('latency', (i) => fromMs + ((toMs - fromMs) * i) / (ROUNDS - 1));
+  assert.deepEqual([rises(40, 280), rises(40, 300)], [false, true]);
+  assert.deepEqual([rises(200, 580), rises(200, 620)], [false, true]);
+});
+
+test('latency that is high only in the last two rounds is not drift', () => {
+  assert.ok(!drifts('latency', (i) => (i < ROUNDS - 2 ? 40 + i : 2_000)));
+});
+
 test('a series with fewer than five values is rejected', () => {
   assert.throws(() => detectDrift('memory', [1, 2, 3, 4]), RangeError);
 });

@@ -12,6 +12,9 @@ const Z_95 = 1.96;
 const TOLERANCES = {
   memory: { fraction: 0.05, amount: 16 * MiB },
   disk: { fraction: 0.1, amount: 64 * MiB },
+  // In milliseconds. On two shared cores, the p99 of a healthy cluster differs severalfold between rounds. Linear
+  // growth exceeds the median once the latency has tripled.
+  latency: { fraction: 1, amount: 250 },
 };
 
 export type SeriesKind = keyof typeof TOLERANCES;

@@ -18,6 +18,7 @@ import {
   waitUntilHealthy,
 } from './events.js';
 import { JobQueue } from './job-queue.js';
+import { Latency } from './latency.js';
 import { assertLeasesAreUsed, READ_LEASE_MS, startLeaseReaders } from './lease-reads.js';
 import { Loops } from './loops.js';
 import { compareReplicas, waitForBackgroundChecks } from './replica-checks.js';
@@ -56,6 +57,7 @@ export class EnduranceRun {
   readonly #jobs: JobQueue;
   readonly #backups: Backups;
   readonly #resources: Resources;
+  readonly #latency: Latency;
   readonly #eventLoopDelay = monitorEventLoopDelay({ resolution: 50 });
   readonly #startedAt = performance.now();
 
@@ -71,6 +73,7 @@ export class EnduranceRun {
     this.#jobs = new JobQueue(cluster, counts, report);
     this.#backups = new Backups({ cluster, adminClient, counts, report, fullEveryMs: options.fullBackupEveryMs });
     this.#resources = new Resources(cluster, report);
+    this.#latency = new Latency(adminClient, new Prng(options.seed, 'latency'), report);
   }
 
   /** Failures go to the report. Rejects only if the cluster does not recover from an event. */
@@ -84,6 +87,7 @@ export class EnduranceRun {
       await this.#verifyFinalState();
     } finally {
       await this.#step('check the growth of resources', () => this.#resources.checkGrowth());
+      await this.#step('check the growth of latency', () => this.#latency.checkGrowth());
     }
   }
 
@@ -124,6 +128,7 @@ export class EnduranceRun {
     await this.#step('verify the backup catalog', () => this.#backups.verifyCatalog());
     await this.#step('restore a random point', () => this.#backups.verifyPoint((points) => this.#prng.pick(points)));
     await this.#step('sample resources', () => this.#resources.sample());
+    await this.#step('sample latency', () => this.#latency.sample());
     await this.#saveDiagnostics();
   }
 

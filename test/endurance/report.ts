@@ -53,6 +53,12 @@ export class Report {
     this.log(`FAILURE ${failures.count} of ${source}: ${typeof error === 'string' ? error : inspect(error)}`);
   }
 
+  /** Records a failure if the quantity `name` has grown, and otherwise logs that it is steady. */
+  judgeGrowth(name: string, hasGrown: boolean, text: string): void {
+    if (hasGrown) this.fail(`growth of ${name}`, text);
+    else this.log(`  ${name}: steady, ${text}`);
+  }
+
   /** Runs one step of the test. An error or a timeout is recorded as a failure. A timeout does not cancel `work`. */
   async step(name: string, timeoutMs: number, work: () => unknown): Promise<boolean> {
     this.#activity = name;

@@ -9,7 +9,7 @@ import type { Report } from './report.js';
 import { diskBytesOf, rssBytesOf } from './usage.js';
 
 /** The change logs grow for their whole retention period, and RocksDB frees their oldest rows some time later. */
-const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
+export const WARM_UP_MS = 3 * LIMITS.changeLogRetentionMs;
 /** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
 const FD_GROWTH_MAX = 32;
 const SERIES = [
@@ -72,15 +72,10 @@ export class Resources {
         this.#samples.map((sample) => sample[name]),
       );
       const text = `median ${formatBytes(drift.median)}, growth ${formatBytes(drift.growth)}`;
-      this.#conclude(name, drift.hasDrifted, text);
+      this.#report.judgeGrowth(name, drift.hasDrifted, text);
     }
     const fdCounts = this.#samples.map(({ fdCount }) => fdCount);
     const [first, last] = [median(fdCounts.slice(0, POINTS_MIN)), median(fdCounts.slice(-POINTS_MIN))];
-    this.#conclude('file descriptors', last > first + FD_GROWTH_MAX, `from ${first} to ${last}`);
-  }
-
-  #conclude(name: string, hasGrown: boolean, text: string): void {
-    if (hasGrown) this.#report.fail(`growth of ${name}`, text);
-    else this.#report.log(`  ${name}: steady, ${text}`);
+    this.#report.judgeGrowth('file descriptors', last > first + FD_GROWTH_MAX, `from ${first} to ${last}`);
   }
 }
