@@ -61,10 +61,10 @@ test('disk usage that rises and falls with log compaction is steady; usage that 
   assert.ok(drifts('disk', (i) => (300 + 20 * i) * MiB));
 });
 
-test('rising latency is drift only if it triples and also grows by more than 250 ms', () => {
+test('rising latency is drift only if it triples and also grows by more than 100 ms', () => {
   const rises = (fromMs: number, toMs: number) =>
     drifts('latency', (i) => fromMs + ((toMs - fromMs) * i) / (ROUNDS - 1));
-  assert.deepEqual([rises(40, 280), rises(40, 300)], [false, true]);
+  assert.deepEqual([rises(20, 110), rises(20, 130)], [false, true]);
   assert.deepEqual([rises(200, 580), rises(200, 620)], [false, true]);
 });
 

@@ -14,7 +14,7 @@ const TOLERANCES = {
   disk: { fraction: 0.1, amount: 64 * MiB },
   // In milliseconds. On two shared cores, the p99 of a healthy cluster differs severalfold between rounds. Linear
   // growth exceeds the median once the latency has tripled.
-  latency: { fraction: 1, amount: 250 },
+  latency: { fraction: 1, amount: 100 },
 };
 
 export type SeriesKind = keyof typeof TOLERANCES;
