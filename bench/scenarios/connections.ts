@@ -8,7 +8,8 @@ import type { DataSet } from '../systems/load.js';
 import { runValkeyBenchmark } from '../systems/redis-servers.js';
 import { runWrk } from '../systems/wrk.js';
 
-const LIMITS = ['--connections-max', '--sockets-max', '--redis-connections-max'];
+/** Each limit is this much higher than the largest number of connections. */
+const LIMIT_MARGINS = { '--connections-max': 1_000, '--redis-connections-max': 1_000, '--sockets-max': 2_000 };
 
 interface Target {
   readonly cluster: EraftCluster;
@@ -81,7 +82,8 @@ export default defineScenario({
     async eraft(context) {
       const { keys, connectionsMax } = context.options;
       const data = { keys, valueBytes: 256 };
-      const flags = [...REDIS_FLAGS, ...LIMITS.flatMap((flag) => [flag, String(connectionsMax + 1_000)])];
+      const limits = Object.entries(LIMIT_MARGINS).map(([flag, margin]) => `${flag}=${connectionsMax + margin}`);
+      const flags = [...REDIS_FLAGS, ...limits];
       const { cluster } = await startFilledCluster(context, data, { nodes: 1, flags });
       return async ({ prepare, operation, count }, turn) => {
         const run = await prepare({ cluster, data, operation, connections: Math.min(count, connectionsMax) }, turn);
