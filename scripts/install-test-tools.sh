@@ -74,10 +74,10 @@ if ! has go && has micromamba; then
   ln -sf ../go/bin/go "$programs"
 fi
 
-if ! has valkey-benchmark && has micromamba; then
-  echo "Installing valkey-benchmark into $programs"
-  micromamba create -qy -p "$programs/../valkey" -c conda-forge valkey-server
-  ln -sf ../valkey/bin/valkey-benchmark "$programs"
+if ! { has valkey-benchmark && has valkey-server; } && has micromamba; then
+  echo "Installing Valkey into $programs"
+  micromamba create -qy -p "$programs/../valkey" -c conda-forge valkey-server=9.1.0
+  ln -sf ../valkey/bin/valkey-benchmark ../valkey/bin/valkey-server "$programs"
 fi
 
 # The backup tests use `rclone serve s3`, which the rclone of Debian 12 lacks.
