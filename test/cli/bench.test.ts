@@ -18,7 +18,6 @@ import { meanInterval } from '../../ts/cli/bench/statistics.js';
 import { mergeTally, Recorder, type Tally } from '../../ts/cli/bench/tally.js';
 import { judge, parseAmount, parseLatencyLimit } from '../../ts/cli/bench/thresholds.js';
 import { valueGenerator } from '../../ts/cli/bench/values.js';
-import { splitPoints } from '../../ts/cli/cluster/split.js';
 import { UsageError } from '../../ts/cli/exit.js';
 import { NO_ERRORS, PLAN, resultOf } from '../support/bench-plan.js';
 
@@ -55,25 +54,9 @@ test('the zipf distribution draws the first keys most often', () => {
 });
 
 test('KeyBuffer produces the same keys as keyAt', () => {
-  // With `spread`, the prefix of a key varies with its index, which spreads the keys over the key space.
-  for (const spread of [false, true]) {
-    const bytes = new KeyBuffer(9, spread);
-    for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0]) {
-      assert.equal(Buffer.from(bytes.encode(index)).toString(), keyAt(index, 9, spread));
-    }
-  }
-  assert.equal(keyAt(71, /* keyLength */ 4, /* spread */ true), 'zp71');
-});
-
-test('spread keys load all shards of an evenly split store equally', () => {
-  const keys = Array.from({ length: 10_000 }, (_, index) => keyAt(index, 8, /* spread */ true));
-  for (const shards of [4, 36, 64, 100]) {
-    const bounds = ['', ...splitPoints(shards)];
-    for (const [i, start] of bounds.entries()) {
-      const count = keys.filter((key) => key >= start && key < (bounds[i + 1] ?? '~')).length;
-      assert.ok(Math.abs((count * shards) / keys.length - 1) < 0.1, `shard ${i} of ${shards} has ${count} keys`);
-    }
-  }
+  const bytes = new KeyBuffer(9, Buffer.from('prefix/'));
+  for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0])
+    assert.equal(Buffer.from(bytes.encode(index)).toString(), `prefix/${keyAt(index, 9)}`);
 });
 
 test('values differ within and across seeds, and compress by the chosen fraction', () => {

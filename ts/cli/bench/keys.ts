@@ -88,29 +88,8 @@ export function keyNumbering(workload: Workload): (index: number) => number {
   return isYcsb(workload) ? scramble : (index) => index;
 }
 
-/**
- * With `spread`, keys cycle through all prefixes of this many digits and lower-case letters. `--shards` divides a store
- * evenly at such prefixes, so its shards receive equal load.
- */
-const SPREAD_PREFIX_BYTES = 2;
-const RADIX = 36;
-const PREFIX_COUNT = RADIX ** SPREAD_PREFIX_BYTES;
-/** Coprime to `PREFIX_COUNT` and near its golden section, so that a part of a cycle is evenly spread too. */
-const PREFIX_STRIDE = 803;
-const SPREAD_PREFIXES = Array.from({ length: PREFIX_COUNT }, (_, i) =>
-  ((i * PREFIX_STRIDE) % PREFIX_COUNT).toString(RADIX).padStart(SPREAD_PREFIX_BYTES, '0'),
-);
-
-const spreadPrefixOf = (index: number): string => SPREAD_PREFIXES[index % PREFIX_COUNT] as string;
-
-/**
- * Returns the index as a zero-padded decimal key of exactly `keyLength` bytes, so keys sort in index order. With
- * `spread`, the first characters are replaced by one of `SPREAD_PREFIXES`.
- */
-export function keyAt(index: number, keyLength: number, spread = false): string {
-  const key = String(index).padStart(keyLength, '0');
-  return spread ? spreadPrefixOf(index) + key.slice(SPREAD_PREFIX_BYTES) : key;
-}
+/** Returns the index as a zero-padded decimal key of exactly `keyLength` bytes, so keys sort in index order. */
+export const keyAt = (index: number, keyLength: number): string => String(index).padStart(keyLength, '0');
 
 /**
  * Encodes the same keys as `keyAt` into one reused buffer. This is safe because the client copies a key before its call
@@ -118,15 +97,13 @@ export function keyAt(index: number, keyLength: number, spread = false): string 
  */
 export class KeyBuffer {
   readonly #bytes: Uint8Array;
-  readonly #spread: boolean;
   /** The number of digits of the previous index. All bytes before those digits are padding. */
   #digits = 0;
 
-  /** @param prefix - Precedes the `keyLength` bytes of each key. It cannot be combined with `spread`. */
-  constructor(keyLength: number, spread = false, prefix: Uint8Array = new Uint8Array(0)) {
+  /** @param prefix - Precedes the `keyLength` bytes of each key. */
+  constructor(keyLength: number, prefix: Uint8Array = new Uint8Array(0)) {
     this.#bytes = new Uint8Array(prefix.length + keyLength).fill(ASCII_ZERO);
     this.#bytes.set(prefix);
-    this.#spread = spread;
   }
 
   /** The returned buffer is valid until the next call. */
@@ -138,7 +115,6 @@ export class KeyBuffer {
     const digits = bytes.length - offset;
     if (digits < this.#digits) bytes.fill(ASCII_ZERO, bytes.length - this.#digits, offset);
     this.#digits = digits;
-    if (this.#spread) for (let i = 0; i < SPREAD_PREFIX_BYTES; i++) bytes[i] = spreadPrefixOf(index).charCodeAt(i);
     return bytes;
   }
 }

@@ -62,7 +62,7 @@ export class OperationSource implements Operations {
     const nextOffset = keyIndexGenerator(plan.distribution, count, this.#random, currentCount);
     this.#nextIndex = () => start + nextOffset();
     this.#keyNumber = keyNumbering(plan.workload);
-    this.#keyBuffers = prefixes.map((prefix) => new KeyBuffer(plan.keyBytes, false, prefix));
+    this.#keyBuffers = prefixes.map((prefix) => new KeyBuffer(plan.keyBytes, prefix));
     this.#nextValue = valueGenerator({ bytes: plan.valueBytes, compressibility: plan.compressibility, seed });
     this.#readOptions = { consistency: plan.consistency };
     if (plan.workload !== 'watch') return;
