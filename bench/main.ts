@@ -5,15 +5,15 @@ import { type Build, buildOf, workingTreeBuild } from './lib/builds.js';
 import { BenchError, UsageError } from './lib/errors.js';
 import { describeMachine, renderMachine } from './lib/machine.js';
 import { Workspace } from './lib/workspace.js';
-import { changesTable, compareBuilds, isPrecise, overallVerdict, type Verdict } from './runner/comparison.js';
+import { compareBuilds, comparisonTable, isPrecise, type Verdict } from './runner/comparison.js';
 import { parseOptions, type RunOptions, select } from './runner/options.js';
 import { publishedPath, type Results, writeResults } from './runner/results.js';
 import { type Plan, type Row, runRounds } from './runner/rounds.js';
 import { gatesOf, type Scenario } from './runner/scenario.js';
 import { detailsTable, figuresTable, ratiosTable, renderTable, type Table, threadsTable } from './runner/tables.js';
 
-const EXIT = { ok: 0, failure: 1, usage: 2, worse: 3, inconclusive: 4 } as const;
-const EXIT_BY_VERDICT: Record<Verdict, number> = { ...EXIT, better: EXIT.ok, 'no change': EXIT.ok };
+const EXIT = { ok: 0, failure: 1, usage: 2 } as const;
+const EXIT_BY_VERDICT: Record<Verdict, number> = { better: EXIT.ok, 'no change': EXIT.ok, worse: 3, inconclusive: 4 };
 
 /** The limits on the number of rounds with `--against`, unless the user chooses it. */
 const COMPARISON_ROUNDS = { min: 6, max: 20 };
@@ -44,6 +44,7 @@ function planRun(scenario: Scenario, options: RunOptions, build: Build): Plan {
     subjects: Object.entries(systems).map(([system, start]) => ({ system, start, build })),
     cases: select(scenario.cases, options.only),
     turns: 1,
+    timeoutMinutes: options.timeoutMinutes,
     isComplete: (_, rounds) => rounds >= (options.rounds ?? scenario.rounds),
   };
 }
@@ -52,12 +53,14 @@ async function planComparison(scenario: Scenario, options: RunOptions, getBuilds
   const gates = gatesOf(scenario);
   if (gates.length === 0) throw new UsageError('this scenario measures only the working tree; remove --against');
   if (options.rounds === 1) throw new UsageError('--against needs at least two rounds to estimate the noise');
-  const [systems, cases] = [select(scenario.systems, options.system), select(scenario.cases, options.only)];
+  const systems = select(scenario.systems, options.system);
+  const cases = select(scenario.cases, options.only);
   const builds = await getBuilds();
   const { min, max } = options.rounds === undefined ? COMPARISON_ROUNDS : { min: options.rounds, max: options.rounds };
   return {
     subjects: Object.entries(systems).flatMap(([system, start]) => builds.map((build) => ({ system, start, build }))),
     cases,
+    timeoutMinutes: options.timeoutMinutes,
     turns: scenario.isDivisible === true ? Math.ceil(options.seconds / TURN_SECONDS) : 1,
     isComplete: (rows, rounds) => rounds >= max || (rounds >= min && isPrecise(compareBuilds(rows, gates))),
   } satisfies Plan;
@@ -66,7 +69,8 @@ async function planComparison(scenario: Scenario, options: RunOptions, getBuilds
 async function measure(name: string, scenario: Scenario, options: RunOptions): Promise<Results> {
   await using workspace = Workspace.create(name, options.dir);
   const { against, seconds, warmup, serveFlags, scenarioOptions } = options;
-  const [date, current] = [new Date().toISOString(), workingTreeBuild()];
+  const date = new Date().toISOString();
+  const current = workingTreeBuild();
   const plan =
     against === undefined
       ? planRun(scenario, options, current)
@@ -74,8 +78,8 @@ async function measure(name: string, scenario: Scenario, options: RunOptions): P
   const machine = describeMachine(workspace.dir);
   const conditions = { versions: {}, seconds, warmup, serveFlags, options: scenarioOptions };
   const rows = await runRounds(plan, { ...conditions, workspace, log });
-  const changes = against === undefined ? {} : { changes: compareBuilds(rows, gatesOf(scenario)) };
-  return { scenario: name, date, machine, ...conditions, rows, ...changes };
+  const comparison = against === undefined ? {} : { comparison: compareBuilds(rows, gatesOf(scenario)) };
+  return { scenario: name, date, machine, ...conditions, rows, ...comparison };
 }
 
 function printTables(scenario: Scenario, rows: readonly Row[]): void {
@@ -95,14 +99,14 @@ async function run(name: string, argv: readonly string[]): Promise<number> {
   const options = parseOptions(name, scenario, argv);
   if (process.platform !== 'linux') throw new BenchError('the benchmarks require Linux because they read /proc');
   const results = await measure(name, scenario, options);
-  const { rows, changes, machine } = results;
+  const { rows, comparison, machine } = results;
   if (options.json !== undefined) writeResults(options.json, results);
   print(`\n${renderMachine(machine)}`);
-  if (changes !== undefined) {
-    const verdict = overallVerdict(changes);
-    print(`\n${renderTable(changesTable(changes, rows[0]?.build ?? '', rows[1]?.build ?? ''))}`);
-    print(`\nVerdict after ${rows[0]?.rounds.length} rounds: ${verdict}`);
-    return EXIT_BY_VERDICT[verdict];
+  if (comparison !== undefined) {
+    const [older, newer] = rows as [Row, Row];
+    print(`\n${renderTable(comparisonTable(comparison, older.build, newer.build))}`);
+    print(`\nVerdict after ${newer.rounds.length} rounds: ${comparison.verdict}`);
+    return EXIT_BY_VERDICT[comparison.verdict];
   }
   printTables(scenario, rows);
   if (options.publish === true) {
@@ -128,3 +132,5 @@ function exitCodeOf(error: unknown): number {
 }
 
 process.exitCode = await main(process.argv.slice(2)).catch(exitCodeOf);
+// A measurement that has timed out may still have timers.
+process.stdout.write('', () => process.exit());

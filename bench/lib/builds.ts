@@ -65,7 +65,8 @@ export async function buildOf(
   const commit = git(repository, 'rev-parse', '--verify', '--end-of-options', `${revision}^{commit}`);
   if (commit === undefined) throw new UsageError(`git does not know the commit '${revision}'. Fetch it first`);
   const name = commit.slice(0, 8);
-  const root = await cachedBuild('commit', fingerprintOf([], [commit]), async (outputDir) => {
+  const compiler = [await workspace.run('rustc', ['--version']), process.env.RUSTFLAGS ?? ''];
+  const root = await cachedBuild('commit', fingerprintOf([], [commit, ...compiler]), async (outputDir) => {
     log(`building ${name}; the first build of any commit takes several minutes`);
     await buildCommit(repository, commit, outputDir, workspace);
   });
@@ -80,6 +81,7 @@ export async function buildOf(
  * replaces packages instead of changing their files, so hard links to them are safe.
  */
 const BUILD_SCRIPT = `
+  unset $(git rev-parse --local-env-vars)
   git init --quiet .
   git fetch --quiet --update-shallow "$1" "$2"
   git checkout --quiet --force --detach "$2"
@@ -98,7 +100,7 @@ async function buildCommit(repository: string, commit: string, outputDir: string
 
 function removeLeastRecentlyUsed(): void {
   const builds = readdirSync(cacheDir())
-    .filter((name) => name.startsWith('commit-'))
+    .filter((name) => /^commit-\w+$/.test(name))
     .map((name) => join(cacheDir(), name))
     .sort((a, b) => statSync(b).mtimeMs - statSync(a).mtimeMs);
   for (const dir of builds.slice(CACHED_COMMITS_MAX)) rmSync(dir, { recursive: true, force: true });

@@ -39,6 +39,8 @@ export async function cachedBuild(
   const stagingDir = `${dir}.${randomBytes(4).toString('hex')}`;
   mkdirSync(dirname(dir), { recursive: true });
   mkdirSync(stagingDir);
+  const removeStagingDir = (): void => rmSync(stagingDir, { recursive: true, force: true });
+  process.once('exit', removeStagingDir);
   try {
     await build(stagingDir);
     writeFileSync(join(stagingDir, COMPLETE_MARKER), '');
@@ -46,7 +48,8 @@ export async function cachedBuild(
   } catch (error) {
     if (!existsSync(join(dir, COMPLETE_MARKER))) throw error;
   } finally {
-    rmSync(stagingDir, { recursive: true, force: true });
+    process.removeListener('exit', removeStagingDir);
+    removeStagingDir();
   }
   return dir;
 }

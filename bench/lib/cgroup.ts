@@ -102,7 +102,7 @@ class CgroupChanges {
 
   createChild(parent: string, name: string, pids: readonly number[], settings: Record<string, number | string>): void {
     const dir = join(parent, `eraft-bench-${name}`);
-    mkdirSync(dir);
+    mkdirSync(dir, { recursive: true }); // A killed run may have left it.
     this.#undoSteps.push(() => {
       moveProcesses(processesIn(dir), parent);
       rmdirSync(dir);

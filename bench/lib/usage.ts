@@ -8,9 +8,10 @@ const MICROS_PER_TICK = 10_000;
 /** The positions of utime and cutime among the fields that follow the command name; see proc(5). */
 const UTIME = 11;
 const CUTIME = 13;
-/** An idle process uses less than this fraction of a core. */
-const IDLE_CORES = 0.08;
-const IDLE_WINDOW_MS = 50;
+/** Idle processes use less than this fraction of a core each, and once more together. */
+const IDLE_CORES = 0.04;
+/** Longer than the time for which a follower of one shard defers its apply. */
+const IDLE_WINDOW_MS = 120;
 
 /** Process ids by the role of the processes, such as `leader` or `client`. */
 export type Roles = Readonly<Record<string, readonly number[]>>;
@@ -93,7 +94,7 @@ export async function waitUntilIdle(pids: readonly number[], timeoutMs = 10_000)
   for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; ) {
     const cores = trackCores(pids);
     await delay(IDLE_WINDOW_MS);
-    if (cores() <= IDLE_CORES * pids.length) return;
+    if (cores() <= IDLE_CORES * (pids.length + 1)) return;
   }
 }
 

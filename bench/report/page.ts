@@ -2,6 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ROOT } from '../lib/builds.js';
+import { AMOUNT, flagOf } from '../runner/options.js';
 import { publishedPath, type Results, readResults } from '../runner/results.js';
 import { P99, RATE } from '../runner/scenario.js';
 import { detailsTable, figuresTable, medianSample, ratiosTable, renderTable, threadsTable } from '../runner/tables.js';
@@ -24,11 +25,12 @@ const VIEWS: Readonly<Record<string, (results: Results) => string>> = {
 
 const published = (scenario: string): Results => readResults(publishedPath(scenario));
 
-function describeConditions({ scenario, date, rows: [row], seconds, versions }: Results): string {
+function describeConditions({ scenario, date, rows: [row], seconds, versions, options }: Results): string {
   const rounds = row?.rounds.length === 1 ? 'one round' : `medians of ${row?.rounds.length} rounds`;
   const competitors = Object.entries(versions).map(([name, version]) => `, ${name} ${version}`);
   const length = seconds > 0 ? ` of ${seconds} s` : '';
-  return `*Scenario \`${scenario}\`, ${date.slice(0, 10)}, commit ${row?.build}${competitors.join('')}; ${rounds}${length}.*`;
+  const flags = Object.entries(options).map(([name, value]) => ` ${flagOf(name)} ${AMOUNT.format(value)}`);
+  return `*Scenario \`${scenario}${flags.join('')}\`, ${date.slice(0, 10)}, commit ${row?.build}${competitors.join('')}; ${rounds}${length}.*`;
 }
 
 function describeMachine({ machine: { cores, cpu, memoryBytes, fileSystem, fdatasyncMs, node } }: Results): string {

@@ -8,16 +8,21 @@ import { busyThreads, keysOf, median } from './samples.js';
 import { type Figures, RATE, type Sample } from './scenario.js';
 import { formatNumber, formatRatio, type Table } from './tables.js';
 
-/** High, because every case has several figures, and each is a chance for a false alarm. */
-export const CONFIDENCE = 0.99;
 /** A smaller ratio does not count as a change, however certain it is. */
-const CHANGE_MIN = 1.05;
-/** "No change" means that the interval excludes a change by this ratio. */
-const CHANGE_EXCLUDED = 1.2;
+const SMALLEST_CHANGE = 1.05;
+/** The result is inconclusive if an interval includes both 1 and this ratio. */
+const LARGEST_UNDETECTED_CHANGE = 1.2;
 /** More rounds follow while the upper limit of an interval exceeds its estimate by more than this ratio. */
-const MARGIN_MAX = 1.1;
+const TARGET_MARGIN = 1.1;
 
 export type Verdict = 'worse' | 'better' | 'no change' | 'inconclusive';
+
+/** The geometric mean of after / before, and the limits of its confidence interval. */
+interface Ratio {
+  readonly mean: number;
+  readonly low: number;
+  readonly high: number;
+}
 
 export interface Change {
   readonly case: string;
@@ -27,80 +32,96 @@ export interface Change {
   /** The medians of the rounds. */
   readonly before: number;
   readonly after: number;
-  /** The geometric mean of after / before. `low` and `high` are the limits of its confidence interval. */
-  readonly ratio: number;
-  readonly low: number;
-  readonly high: number;
+  /** Absent if the figure was zero in any round, as a count of failures usually is. */
+  readonly ratio?: Ratio;
   readonly verdict: Verdict;
 }
 
-/** @param rows - For each case and system, the row of the older build and then that of the newer, with two or more rounds. */
-export function compareBuilds(rows: readonly Row[], gates: readonly string[]): Change[] {
-  const changes: Change[] = [];
-  for (let i = 0; i < rows.length; i += 2) {
-    const pair = rows.slice(i, i + 2) as [Row, Row];
-    const [before = [], after = []] = figuresByRound(pair);
-    for (const figure of keysOf([...after, ...before])) {
-      const valuesIn = (rounds: readonly Figures[]) => rounds.map((figures) => figures[figure] ?? 0);
-      const change = compareValues(figure, valuesIn(before), valuesIn(after));
-      if (change)
-        changes.push({ case: pair[0].case, system: pair[0].system, isGate: gates.includes(figure), ...change });
-    }
-  }
-  return changes;
+export interface Comparison {
+  /** The level of all intervals. */
+  readonly confidence: number;
+  readonly changes: readonly Change[];
+  /** The most serious verdict of any gate. */
+  readonly verdict: Verdict;
 }
 
-/** Returns the figures of each row and round, together with the threads that are busy in any of them. */
-function figuresByRound(rows: readonly Row[]): Figures[][] {
-  const busy = keysOf(rows.flatMap(({ rounds }) => rounds.map(({ threads = {} }) => busyThreads(threads)))).sort();
+/** @param rows - Each case and system has two: first that of the older build, then that of the newer. */
+export function compareBuilds(rows: readonly Row[], gates: readonly string[]): Comparison {
+  const series = rows.flatMap((row, i) => (i % 2 === 0 ? seriesOf(row, rows[i + 1] as Row) : []));
+  // Every gate is a chance for a false alarm, so many gates need wider intervals (the Bonferroni correction).
+  const confidence = Math.max(0.99, 1 - 0.05 / series.filter(({ figure }) => gates.includes(figure)).length);
+  const changes = series.map(({ before, after, ...names }) => ({
+    ...names,
+    isGate: gates.includes(names.figure),
+    before: median(before),
+    after: median(after),
+    ...judge(names.figure, before, after, confidence),
+  }));
+  const verdicts = changes.filter(({ isGate }) => isGate).map(({ verdict }) => verdict);
+  const bySeverity = ['worse', 'inconclusive', 'better', 'no change'] as const;
+  return { confidence, changes, verdict: bySeverity.find((each) => verdicts.includes(each)) ?? 'inconclusive' };
+}
+
+/** Returns the values of each figure and of each busy thread in every round. A thread that did not exist has zero. */
+function seriesOf(older: Row, newer: Row) {
+  const samples = [...newer.rounds, ...older.rounds];
+  const busy = keysOf(samples.map(({ threads = {} }) => busyThreads(threads))).sort();
   const withThreads = ({ figures, threads }: Sample): Figures => ({
     ...figures,
     ...Object.fromEntries(busy.map((name) => [`${name}, µs`, threads?.[name] ?? 0])),
   });
-  return rows.map(({ rounds }) => rounds.map(withThreads));
+  return keysOf(samples.map(withThreads)).map((figure) => {
+    const valuesOf = ({ rounds }: Row): number[] => rounds.map((sample) => withThreads(sample)[figure] ?? 0);
+    return { case: newer.case, system: newer.system, figure, before: valuesOf(older), after: valuesOf(newer) };
+  });
 }
 
-function compareValues(figure: string, before: readonly number[], after: readonly number[]) {
-  const logarithms = after.map((value, round) => Math.log(value / (before[round] ?? 0)));
-  if (!logarithms.every(Number.isFinite)) return undefined;
-  const interval = meanInterval(logarithms, CONFIDENCE);
-  const [ratio, low, high] = [Math.exp(interval.mean), Math.exp(interval.low), Math.exp(interval.high)];
-  const verdict = figure === RATE ? verdictOnCost(1 / ratio, 1 / high, 1 / low) : verdictOnCost(ratio, low, high);
-  return { figure, before: median(before), after: median(after), ratio, low, high, verdict };
+function judge(figure: string, before: readonly number[], after: readonly number[], confidence: number) {
+  const pairs = after.map((value, round) => [before[round] as number, value] as const);
+  if (pairs.flat().includes(0)) {
+    const { low, high } = meanInterval(
+      pairs.map(([older, newer]) => newer - older),
+      confidence,
+    );
+    const hasAppeared = Math.max(...before) === 0 && median(after) > 0;
+    return { verdict: hasAppeared || low > 0 ? 'worse' : high < 0 ? 'better' : 'no change' } as const;
+  }
+  const logarithm = meanInterval(
+    pairs.map(([older, newer]) => Math.log(newer / older)),
+    confidence,
+  );
+  const ratio = { mean: Math.exp(logarithm.mean), low: Math.exp(logarithm.low), high: Math.exp(logarithm.high) };
+  const inverse = { mean: 1 / ratio.mean, low: 1 / ratio.high, high: 1 / ratio.low };
+  return { ratio, verdict: verdictOnCost(figure === RATE ? inverse : ratio) };
 }
 
-function verdictOnCost(ratio: number, low: number, high: number): Verdict {
-  if (low > 1 && ratio >= CHANGE_MIN) return 'worse';
-  if (high < 1 && ratio <= 1 / CHANGE_MIN) return 'better';
-  return high < CHANGE_EXCLUDED && low > 1 / CHANGE_EXCLUDED ? 'no change' : 'inconclusive';
+function verdictOnCost({ mean, low, high }: Ratio): Verdict {
+  if (low > 1 && mean >= SMALLEST_CHANGE) return 'worse';
+  if (high < 1 && mean <= 1 / SMALLEST_CHANGE) return 'better';
+  return high < LARGEST_UNDETECTED_CHANGE && low > 1 / LARGEST_UNDETECTED_CHANGE ? 'no change' : 'inconclusive';
 }
 
 /**
  * Returns whether there have been enough rounds. Only the widths of the intervals decide that. Stopping as soon as a
- * difference is significant would make false alarms more frequent than `CONFIDENCE` allows.
+ * difference is significant would make false alarms far more frequent than the confidence level suggests.
  */
-export function isPrecise(changes: readonly Change[]): boolean {
-  return changes.every(({ isGate, ratio, high }) => !isGate || high / ratio <= MARGIN_MAX);
+export function isPrecise({ changes }: Comparison): boolean {
+  return changes.every(
+    ({ isGate, ratio }) => !isGate || ratio === undefined || ratio.high / ratio.mean <= TARGET_MARGIN,
+  );
 }
 
-export function overallVerdict(changes: readonly Change[]): Verdict {
-  const verdicts = changes.filter(({ isGate }) => isGate).map(({ verdict }) => verdict);
-  const bySeverity = ['worse', 'inconclusive', 'better', 'no change'] as const;
-  return bySeverity.find((verdict) => verdicts.includes(verdict)) ?? 'inconclusive';
-}
-
-export function changesTable(changes: readonly Change[], beforeName: string, afterName: string): Table {
-  const rows = changes.map((change, i) => {
+export function comparisonTable({ changes, confidence }: Comparison, olderName: string, newerName: string): Table {
+  const rows = changes.map(({ ratio, ...change }, i) => {
     const continuesRow = changes[i - 1]?.case === change.case && changes[i - 1]?.system === change.system;
     return [
       ...(continuesRow ? ['', ''] : [change.case, change.system]),
       change.figure,
       ...[change.before, change.after].map(formatNumber),
-      formatRatio(change.ratio),
-      `${formatNumber(change.low)} to ${formatNumber(change.high)}`,
+      ...(ratio ? [formatRatio(ratio.mean), `${formatNumber(ratio.low)} to ${formatNumber(ratio.high)}`] : ['-', '']),
       change.isGate ? change.verdict : '',
     ];
   });
-  const interval = `${100 * CONFIDENCE} % interval`;
-  return [['Case', 'System', 'Figure', beforeName, afterName, 'Ratio', interval, 'Verdict'], ...rows];
+  const interval = `${formatNumber(100 * confidence)} % interval`;
+  return [['Case', 'System', 'Figure', olderName, newerName, 'Ratio', interval, 'Verdict'], ...rows];
 }

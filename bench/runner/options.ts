@@ -6,6 +6,7 @@ import { bytes } from '../../ts/cli/config/option-types.js';
 import { UsageError } from '../lib/errors.js';
 import type { Scenario } from './scenario.js';
 
+export const AMOUNT = bytes(1);
 const SMOKE = { rounds: 1, seconds: 0.2, warmup: 100 };
 const WARMUP_OPERATIONS = 300_000;
 
@@ -14,6 +15,7 @@ export interface RunOptions {
   readonly rounds: number | undefined;
   readonly seconds: number;
   readonly warmup: number;
+  readonly timeoutMinutes: number;
   readonly only?: readonly string[];
   readonly system?: readonly string[];
   readonly competitors: boolean;
@@ -27,7 +29,7 @@ export interface RunOptions {
 
 function parseAmount(text: string): number {
   try {
-    return bytes(1).parse(text) as number;
+    return AMOUNT.parse(text) as number;
   } catch {
     throw new InvalidArgumentError('Expected a positive integer, such as 1000 or 64MiB.');
   }
@@ -49,7 +51,8 @@ function parseOutputPath(path: string): string {
 }
 
 const collect = (text: string, earlier: readonly string[] = []): string[] => [...earlier, text];
-const flagOf = (name: string): string => `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+export const flagOf = (name: string): string =>
+  `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
 const listOf = (title: string, names: object): string => `\n${title}:\n  ${Object.keys(names).join('\n  ')}`;
 
 function commandOf(name: string, scenario: Scenario): Command {
@@ -68,10 +71,11 @@ function commandOf(name: string, scenario: Scenario): Command {
     .option('--against <commit>', 'compare with this commit, or with a built clone whose path starts with . or /')
     .option('--rounds <number>', `default: ${scenario.rounds}; with --against, as many as needed`, parseAmount)
     .option('--warmup <number>', 'operations that warm up new processes', parseAmount, WARMUP_OPERATIONS)
+    .option('--timeout-minutes <number>', 'limit on starting one system, and on one measurement', parseAmount, 60)
     .option('--serve-flags <flags>', 'further flags for every `eraft serve`', (text) => text.match(/\S+/g) ?? [], [])
     .option('--smoke', 'use tiny sizes and durations, only to check that the scenario works')
     .option('--json <file>', 'also write the results to this file', parseOutputPath)
-    .addOption(publish.conflicts(['smoke', 'against', 'only', 'system', 'competitors']))
+    .addOption(publish.conflicts(['smoke', 'against', 'only', 'system', 'competitors', 'serveFlags']))
     .option('--dir <dir>', 'parent directory for temporary data (default: the user cache directory)')
     .addHelpText('after', listOf('Cases', scenario.cases))
     .addHelpText('after', listOf('Systems', { ...scenario.systems, ...scenario.competitors }))

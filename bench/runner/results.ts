@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ROOT } from '../lib/builds.js';
 import type { Machine } from '../lib/machine.js';
-import type { Change } from './comparison.js';
+import type { Comparison } from './comparison.js';
 import type { Row } from './rounds.js';
 
 export interface Results {
@@ -19,7 +19,7 @@ export interface Results {
   readonly options: Readonly<Record<string, number>>;
   readonly rows: readonly Row[];
   /** Only with `--against`. */
-  readonly changes?: readonly Change[];
+  readonly comparison?: Comparison;
 }
 
 export const publishedPath = (scenario: string): string => join(ROOT, 'bench/results', `${scenario}.json`);

@@ -3,6 +3,7 @@
 // Two kinds of noise would otherwise decide a comparison. The machine's speed changes within seconds, so the systems
 // take turns. And V8 optimizes the same code differently in each process, so every round starts new processes.
 import type { Build } from '../lib/builds.js';
+import { BenchError } from '../lib/errors.js';
 import { combineSamples, mean } from './samples.js';
 import type { Context, Sample, StartSystem } from './scenario.js';
 import { formatNumber } from './tables.js';
@@ -19,6 +20,8 @@ export interface Plan {
   readonly cases: Readonly<Record<string, unknown>>;
   /** The number of turns that each subject has per case and round. They share the round's `seconds`. */
   readonly turns: number;
+  /** The limit on starting a system, and on one measurement. */
+  readonly timeoutMinutes: number;
   /** Decides after each round whether to stop. */
   isComplete(rows: readonly Row[], rounds: number): boolean;
 }
@@ -43,12 +46,13 @@ export async function runRounds(plan: Plan, context: RunContext): Promise<Row[]>
   }
 }
 
-async function runRound({ subjects, cases, turns }: Plan, round: number, context: RunContext): Promise<Row[]> {
+async function runRound(plan: Plan, round: number, context: RunContext): Promise<Row[]> {
+  const { subjects, cases, turns, timeoutMinutes } = plan;
   await using workspace = context.workspace.child();
   const running = [];
   for (const subject of inTurn(subjects, round - 1)) {
-    const measure = await subject.start({ ...context, workspace, build: subject.build });
-    running.push({ subject, measure });
+    const starting = subject.start({ ...context, workspace, build: subject.build });
+    running.push({ subject, measure: await withTimeout(`starting ${subject.system}`, timeoutMinutes, starting) });
   }
   const rows: Row[] = [];
   for (const [name, testCase] of Object.entries(cases)) {
@@ -62,7 +66,9 @@ async function runRound({ subjects, cases, turns }: Plan, round: number, context
           build: subject.build,
           seconds: context.seconds / turns,
         };
-        samples.get(subject)?.push(await measure(testCase, turnContext));
+        samples
+          .get(subject)
+          ?.push(await withTimeout(`measuring ${name}`, timeoutMinutes, measure(testCase, turnContext)));
       }
     }
     for (const [{ system, build }, ofTurns] of samples) {
@@ -72,6 +78,16 @@ async function runRound({ subjects, cases, turns }: Plan, round: number, context
     }
   }
   return rows;
+}
+
+function withTimeout<T>(activity: string, minutes: number, work: Promise<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const error = new BenchError(
+      `${activity} took more than ${minutes} minutes. Raise --timeout-minutes if that is expected`,
+    );
+    const timer = setTimeout(reject, Math.min(minutes * 60_000, 2 ** 31 - 1), error);
+    work.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
 }
 
 /** Reverses the order in every other turn, so that a steady change in the machine's speed favours no one. */

@@ -10,6 +10,8 @@ export const RATE = 'Per second';
 /** The CPU time that the system under test used per operation, in all of its processes. */
 export const CPU = 'CPU, µs';
 export const CLIENT_CPU = 'Client CPU, µs';
+/** The share of operations that failed, in the scenarios that do not end at the first failure. */
+export const FAILED = 'Failed, %';
 export const P50 = 'p50, ms';
 export const P99 = 'p99, ms';
 
@@ -66,7 +68,7 @@ export interface Scenario<Case = unknown, OptionName extends string = string> {
   /** True if a case is a steady load that can be measured in many short parts, which `--against` then does. */
   readonly isDivisible?: boolean;
   /**
-   * The figures that decide the exit code of `--against`. Default: `RATE`, `CPU` and `CLIENT_CPU`. A scenario without
+   * The figures that decide the exit code of `--against`. Default: `DEFAULT_GATES`. A scenario without
    * any cannot be run against another build.
    */
   readonly gates?: readonly string[];
@@ -84,8 +86,9 @@ export function defineScenario<Case, OptionName extends string = never>(
   return scenario;
 }
 
-export const gatesOf = (scenario: Pick<Scenario, 'gates'>): readonly string[] =>
-  scenario.gates ?? [RATE, CPU, CLIENT_CPU];
+export const DEFAULT_GATES = [RATE, CPU, CLIENT_CPU, FAILED];
+
+export const gatesOf = (scenario: Pick<Scenario, 'gates'>): readonly string[] => scenario.gates ?? DEFAULT_GATES;
 
 /** Returns the option for the number of keys. */
 export const keysOption = (keys: number): ScenarioOption => ({

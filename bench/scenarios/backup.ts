@@ -1,6 +1,6 @@
 import type { Client } from '../../ts/client.js';
 import { BenchError } from '../lib/errors.js';
-import { defineScenario, keysOption, type StartSystem } from '../runner/scenario.js';
+import { DEFAULT_GATES, defineScenario, keysOption, P50, type StartSystem } from '../runner/scenario.js';
 import { startFilledCluster } from '../systems/driver.js';
 import type { EraftCluster } from '../systems/eraft-cluster.js';
 import type { Load } from '../systems/load.js';
@@ -21,12 +21,12 @@ const start =
   async (context) => {
     const target = context.workspace.child().dir;
     const { cluster, driver } = await startFilledCluster(context, { keys: context.options.keys, valueBytes: 256 });
-    if (!hasBackup) return (load, turn) => driver.measure(load, turn);
+    if (!hasBackup) return (load, ofCase) => driver.measure(load, ofCase);
     const client = await cluster.connect();
     await client.cluster.setBackup({ target });
     await waitForRestorePoint(cluster, client);
-    return async (load, turn) => {
-      const sample = await driver.measure(load, turn);
+    return async (load, ofCase) => {
+      const sample = await driver.measure(load, ofCase);
       await waitForRestorePoint(cluster, client);
       return sample;
     };
@@ -36,6 +36,7 @@ export default defineScenario({
   summary: 'puts on three nodes, with and without continuous backup to a directory',
   rounds: 3,
   seconds: 10,
+  gates: [...DEFAULT_GATES, P50],
   options: { keys: keysOption(100_000) },
   cases: {
     'put, 512 callers': { operation: 'put', callers: 512, connections: 8 },

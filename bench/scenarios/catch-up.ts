@@ -8,6 +8,7 @@ import { dataSetOfSize } from '../systems/load.js';
 
 const TIME = 'Time, s';
 const SENT = 'Sent, MiB';
+const P99_DURING = "Others' p99 during, ms";
 const OTHER_PUTS = { operation: 'put', callers: 10_000, connections: 8, rate: 1_000 } as const;
 
 type Case = { readonly kind: 'return'; readonly missedShare: number } | { readonly kind: 'replacement' };
@@ -22,7 +23,7 @@ async function replace(cluster: EraftCluster, node: number): Promise<void> {
 async function measure(cluster: EraftCluster, node: number, { kind }: Case, context: Context): Promise<Sample> {
   const other = await Driver.connect(context, cluster, { keys: 1_000, valueBytes: 256 });
   await other.warmUp(OTHER_PUTS, Math.ceil(context.warmup / 10));
-  const before = await other.run(OTHER_PUTS, context);
+  const before = await other.run(OTHER_PUTS, { seconds: context.seconds });
   const leader = await cluster.leader();
   const term = (await cluster.metrics(leader))('eraft_term');
   const [seconds, during] = await other.runDuring(OTHER_PUTS, async () => {
@@ -38,7 +39,7 @@ async function measure(cluster: EraftCluster, node: number, { kind }: Case, cont
       [SENT]: metric('eraft_peer_received_bytes_total') / MiB,
       Snapshots: metric('eraft_snapshots_installed_total'),
       "Others' p99 before, ms": before.figures[P99] as number,
-      "Others' p99 during, ms": during.figures[P99] as number,
+      [P99_DURING]: during.figures[P99] as number,
       Elections: (await cluster.metrics(leader))('eraft_term') - term,
     },
   };
@@ -48,7 +49,7 @@ export default defineScenario({
   summary: "bytes sent, time and others' p99 after a node was away, and when one is replaced",
   rounds: 1,
   seconds: 5,
-  gates: [TIME, SENT],
+  gates: [TIME, SENT, P99_DURING],
   options: { size: { description: 'total size of the values', default: '3GiB', smoke: '8MiB' } },
   cases: {
     'missed 5 % of the data': { kind: 'return', missedShare: 0.05 },
@@ -59,11 +60,11 @@ export default defineScenario({
     async eraft(context) {
       const data = dataSetOfSize(context.options.size);
       const { cluster, driver } = await startFilledCluster(context, data);
-      return async (testCase, turn) => {
+      return async (testCase, ofCase) => {
         const follower = (await cluster.leader()) === 3 ? 2 : 3;
         await cluster.process(follower).kill();
         if (testCase.kind === 'return') await driver.fill(Math.ceil(testCase.missedShare * data.keys));
-        return measure(cluster, follower, testCase, turn);
+        return measure(cluster, follower, testCase, ofCase);
       };
     },
   },

@@ -5,19 +5,23 @@ import { join } from 'node:path';
 import { ROOT } from '../lib/builds.js';
 import { limitProcesses } from '../lib/cgroup.js';
 import { diskReadBytesOf } from '../lib/usage.js';
-import { type Context, defineScenario, type Figures, P99, type Sample } from '../runner/scenario.js';
+import { type Context, DEFAULT_GATES, defineScenario, type Figures, P99, type Sample } from '../runner/scenario.js';
 import { Driver, measureCpu, startFilledCluster } from '../systems/driver.js';
 import type { EraftCluster } from '../systems/eraft-cluster.js';
 import { dataSetOfSize, type Load } from '../systems/load.js';
 
 type ColdContext = Context<'size' | 'memory' | 'readMicros'>;
 
-/** Starts the stopped node. The result starts counting its disk reads, and returns the function that reports them. */
-type Disk = (cluster: EraftCluster, context: ColdContext) => Promise<() => (operations: number) => Figures>;
+/** Reports the node's disk reads since the counter was created, per operation. */
+type ReadCounter = (operations: number) => Figures;
 
+/** Starts the stopped node under some condition. The result creates a counter that suits this condition. */
+type StartNode = (cluster: EraftCluster, context: ColdContext) => Promise<() => ReadCounter>;
+
+const CACHED_P99 = 'Cached get p99, ms';
 const CACHED_GETS = { operation: 'get', callers: 64, connections: 1, rate: 20, keys: 1 } as const;
 
-function countDiskBytes(pid: number): (operations: number) => Figures {
+function countDiskBytes(pid: number): ReadCounter {
   const before = diskReadBytesOf(pid);
   return (operations) => ({ 'Read from disk, KiB': (diskReadBytesOf(pid) - before) / 1024 / operations });
 }
@@ -31,7 +35,7 @@ const tableFilesOf = (cluster: EraftCluster): string[] =>
 const loadIntoPageCache = (cluster: EraftCluster, { workspace }: ColdContext) =>
   workspace.run('sh', ['-c', 'cat "$@" </dev/null >/dev/null', 'sh', ...tableFilesOf(cluster)]);
 
-const DISKS: Record<string, Disk> = {
+const CONDITIONS: Record<string, StartNode> = {
   async 'page cache'(cluster, context) {
     await loadIntoPageCache(cluster, context);
     await cluster.startNode(1);
@@ -69,20 +73,20 @@ const LOADS: Record<string, Load> = {
   'conditional put': { operation: 'conditional put', callers: 256, connections: 32 },
 };
 
-async function measure(cluster: EraftCluster, disk: Disk, load: Load, context: ColdContext): Promise<Sample> {
+async function measure(cluster: EraftCluster, startNode: StartNode, load: Load, context: ColdContext): Promise<Sample> {
   await cluster.process(1).stop();
-  const startCounting = await disk(cluster, context);
+  const createCounter = await startNode(cluster, context);
   const data = dataSetOfSize(context.options.size);
   const [driver, other] = [await Driver.connect(context, cluster, data), await Driver.connect(context, cluster, data)];
   await driver.run(load, { seconds: context.seconds / 2 }); // fills the caches
   const run = async () => {
-    const readCounts = startCounting();
-    const { operations, figures } = await driver.run(load, context);
+    const readCounts = createCounter();
+    const { operations, figures } = await driver.run(load, { seconds: context.seconds });
     return { operations, figures: { ...figures, ...readCounts(operations) } };
   };
   return measureCpu(await cluster.roles(), async () => {
     const [{ operations, figures }, cached] = await other.runDuring(CACHED_GETS, run);
-    return { operations, figures: { ...figures, 'Cached get p99, ms': cached.figures[P99] as number } };
+    return { operations, figures: { ...figures, [CACHED_P99]: cached.figures[P99] as number } };
   });
 }
 
@@ -90,6 +94,7 @@ export default defineScenario({
   summary: 'gets and conditional puts on data larger than memory, under a memory limit and on a slow disk',
   rounds: 1,
   seconds: 8,
+  gates: [...DEFAULT_GATES, CACHED_P99],
   options: {
     size: { description: 'total size of the values', default: '4GiB', smoke: '16MiB' },
     memory: { description: 'memory limit of the node, including the page cache', default: '768MiB', smoke: '768MiB' },
@@ -97,13 +102,13 @@ export default defineScenario({
   },
   cases: Object.fromEntries(
     Object.entries(LOADS).flatMap(([loadName, load]) =>
-      Object.entries(DISKS).map(([diskName, disk]) => [`${loadName}, ${diskName}`, { disk, load }]),
+      Object.entries(CONDITIONS).map(([condition, startNode]) => [`${loadName}, ${condition}`, { startNode, load }]),
     ),
   ),
   systems: {
     async eraft(context) {
       const { cluster } = await startFilledCluster(context, dataSetOfSize(context.options.size), { nodes: 1 });
-      return ({ disk, load }, turn) => measure(cluster, disk, load, turn);
+      return ({ startNode, load }, ofCase) => measure(cluster, startNode, load, ofCase);
     },
   },
 });

@@ -17,7 +17,10 @@ async function measure({ load, isWarm }: Case, context: Context<'calls'>): Promi
   const [leader, follower] = (await startApplications(context, 3, DATA)) as [Driver, Driver];
   await leader.fill(DATA.keys);
   if (isWarm) await follower.run({ ...load, rate: undefined }, { operations: 10 * calls });
-  const { figures, maxMs } = await follower.run(load, load.rate === undefined ? { operations: calls } : context);
+  const { figures, maxMs } = await follower.run(
+    load,
+    load.rate === undefined ? { operations: calls } : { seconds: context.seconds },
+  );
   return { figures: { [P50]: figures[P50] as number, [P99]: figures[P99] as number, 'Slowest, ms': maxMs } };
 }
 

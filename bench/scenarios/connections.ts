@@ -1,7 +1,7 @@
 // Each connection has one request in flight. The limits on the number of connections are raised, and all others have
 // their defaults, so the requests that a node rejects are part of the result.
 import { openFilesOf, sampleDuring } from '../lib/usage.js';
-import { type Context, defineScenario, keysOption, type Sample } from '../runner/scenario.js';
+import { type Context, defineScenario, FAILED, keysOption, type Sample } from '../runner/scenario.js';
 import { Driver, measureCpu, type Outcome, RateEstimates, startFilledCluster } from '../systems/driver.js';
 import { type EraftCluster, REDIS_FLAGS } from '../systems/eraft-cluster.js';
 import type { DataSet } from '../systems/load.js';
@@ -24,7 +24,7 @@ const PROTOCOLS: Record<string, (target: Target, context: Context) => Promise<()
     const driver = await Driver.connect(context, cluster, data);
     const load = { operation, connections, callers: connections };
     await driver.run(load, { operations: Math.max(3 * connections, Math.ceil(context.warmup / 5)) });
-    return () => driver.run(load, context);
+    return () => driver.run(load, { seconds: context.seconds });
   },
   async Redis({ cluster, data: { keys }, operation, connections }, context) {
     const port = await cluster.redisPort(1);
@@ -37,7 +37,7 @@ const PROTOCOLS: Record<string, (target: Target, context: Context) => Promise<()
     );
     const load = { command: operation === 'put' ? set : get, keys, connections, pipeline: 1 };
     const run = (count: number) => runValkeyBenchmark(context, port, load, count);
-    const count = await new RateEstimates().operationsFor('', context.seconds, 400 + 5 * connections, run);
+    const count = await new RateEstimates().operationsFor(operation, context.seconds, 400 + 5 * connections, run);
     return () => run(count);
   },
   async HTTP({ cluster, data, operation, connections }, context) {
@@ -57,7 +57,10 @@ const PROTOCOLS: Record<string, (target: Target, context: Context) => Promise<()
 async function measureLoad(pid: number, run: () => Promise<Outcome>): Promise<Sample> {
   const measured = measureCpu({ node: [pid] }, run);
   const [sample, openFiles] = await sampleDuring(measured, 1_000, () => openFilesOf(pid));
-  return { ...sample, figures: { 'Failed, %': 0, ...sample.figures, 'Open files': Math.max(...openFiles) } };
+  return {
+    ...sample,
+    figures: { ...sample.figures, [FAILED]: sample.figures[FAILED] ?? 0, 'Open files': Math.max(...openFiles) },
+  };
 }
 
 export default defineScenario({
@@ -85,8 +88,8 @@ export default defineScenario({
       const limits = Object.entries(LIMIT_MARGINS).map(([flag, margin]) => `${flag}=${connectionsMax + margin}`);
       const flags = [...REDIS_FLAGS, ...limits];
       const { cluster } = await startFilledCluster(context, data, { nodes: 1, flags });
-      return async ({ prepare, operation, count }, turn) => {
-        const run = await prepare({ cluster, data, operation, connections: Math.min(count, connectionsMax) }, turn);
+      return async ({ prepare, operation, count }, ofCase) => {
+        const run = await prepare({ cluster, data, operation, connections: Math.min(count, connectionsMax) }, ofCase);
         return measureLoad(cluster.process(1).pid, run);
       };
     },

@@ -9,7 +9,7 @@ const filled =
   async (context: Context<'keys'>): Promise<Measure<Load>> => {
     const driver = (await start(context, { keys: context.options.keys, valueBytes: 128 })) as Driver;
     await driver.fill(context.options.keys);
-    return (load, turn) => driver.measure(load, { ...turn, warmup: Math.ceil(turn.warmup / 3) });
+    return (load, ofCase) => driver.measure(load, { ...ofCase, warmup: Math.ceil(ofCase.warmup / 3) });
   };
 
 export default defineScenario({

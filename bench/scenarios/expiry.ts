@@ -43,7 +43,7 @@ async function measure(_: null, context: Context<'keys'>): Promise<Sample> {
   // The watch starts before the first measurement, so that both include its cost.
   const deleted = waitForDeletions(client, keys);
   deleted.catch(() => undefined); // It is awaited below.
-  const before = await driver.run(OTHER_PUTS, context);
+  const before = await driver.run(OTHER_PUTS, { seconds: context.seconds });
   if (performance.now() > expiresMs) throw new BenchError('writing the keys took too long. Use an idle machine');
   await delay(expiresMs - performance.now());
   const [, during] = await driver.runDuring(OTHER_PUTS, () => deleted);

@@ -1,7 +1,8 @@
 // Eight clients put 2,000 values per second in total, while nodes are stopped or killed. Both systems have a heartbeat
 // interval of 100 ms and an election timeout of one second by default.
 import { setTimeout as delay } from 'node:timers/promises';
-import type { KeyValue } from '../../ts/client.js';
+import { measure as generateLoad } from '../../ts/cli/bench/measure.js';
+import { valueGenerator } from '../../ts/cli/bench/values.js';
 import { type Build, importClient } from '../lib/builds.js';
 import type { ManagedProcess } from '../lib/processes.js';
 import { startWorker } from '../lib/worker.js';
@@ -9,16 +10,18 @@ import { sum } from '../runner/samples.js';
 import { defineScenario, type Sample } from '../runner/scenario.js';
 import { EraftCluster } from '../systems/eraft-cluster.js';
 import { EtcdCluster, etcdProgram } from '../systems/etcd-cluster.js';
-import { createLoadMethods } from '../systems/load.js';
+import { keyAt } from '../systems/load.js';
 
 const GAP = 'Longest gap, ms';
+const FAILED_WRITES = 'Failed writes';
 const WRITER = { clients: 8, keys: 10_000, rate: 2_000, outstanding: 100_000 };
 /** The cluster counts as recovered after a window of this length that has no gap as long as itself. */
 const WINDOW_MS = 1_000;
 
-/** Since the previous request: the errors by code, and the longest time without a completed write, even if it lasts. */
+/** Covers the time since the previous request. */
 interface WriterStats {
   readonly errors: Record<string, number>;
+  /** The longest time without a completed write, including a gap that has not ended yet. */
   readonly longestMs: number;
 }
 
@@ -48,24 +51,26 @@ const restartEach: Fault = async (cluster, restart) => {
 
 export async function startWriter(build: Build, endpoints: readonly string[]) {
   const { Client } = await importClient(build);
-  const { clients: connections, keys, rate, outstanding: callers } = WRITER;
+  const connect = () => Client.connect(endpoints, { timeoutMs: 30_000 });
+  const clients = await Promise.all(Array.from({ length: WRITER.clients }, connect));
+  const value = valueGenerator({ bytes: 256, compressibility: 0, seed: 1 });
   let [failed, longestMs, completedMs] = [0, 0, performance.now()];
-  const updateGap = (): number => {
+  const updateGap = (): void => {
     longestMs = Math.max(longestMs, performance.now() - completedMs);
-    return performance.now();
   };
-  const connect = async (): Promise<KeyValue> => {
-    const client = await Client.connect(endpoints, { timeoutMs: 30_000 });
-    const put = (key: string, value: Uint8Array) =>
-      client.put(key, value).then(
-        () => (completedMs = updateGap()),
-        () => failed++,
-      );
-    return { put } as unknown as KeyValue;
+  const send = async (_: string, caller: number): Promise<void> => {
+    try {
+      await clients[caller % clients.length]?.put(keyAt(Math.floor(Math.random() * WRITER.keys)), value());
+      updateGap();
+      completedMs = performance.now();
+    } catch {
+      failed += 1;
+    }
   };
-  const clients = await Promise.all(Array.from({ length: connections }, connect));
-  const { run } = createLoadMethods({ keys, valueBytes: 256 }, async () => clients);
-  void run({ operation: 'put', callers, connections, rate }, { seconds: Infinity });
+  void generateLoad(
+    { callers: WRITER.outstanding, rate: WRITER.rate, seconds: Infinity },
+    { chooseKind: () => 'put', send },
+  );
   return {
     takeStats(): WriterStats {
       updateGap();
@@ -90,13 +95,13 @@ async function measure(
   while ((windows.at(-1)?.longestMs ?? 0) >= WINDOW_MS);
   if (down !== undefined) await restart(down);
   const failed = sum(windows.flatMap(({ errors }) => Object.values(errors)));
-  return { figures: { [GAP]: Math.max(...windows.map(({ longestMs }) => longestMs)), 'Failed writes': failed } };
+  return { figures: { [GAP]: Math.max(...windows.map(({ longestMs }) => longestMs)), [FAILED_WRITES]: failed } };
 }
 
 export default defineScenario({
   summary: 'the longest time without a completed write when nodes stop, beside etcd',
   rounds: 5,
-  gates: [GAP],
+  gates: [GAP, FAILED_WRITES],
   options: {},
   cases: {
     'leader stopped': takeLeaderDown('stop'),

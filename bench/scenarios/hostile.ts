@@ -1,6 +1,6 @@
 // A well-behaved client reads small keys, alone and beside abusive clients. A failed get ends the run.
 import { MiB } from '../../ts/base/limits.js';
-import { privateBytesOf, sampleDuring } from '../lib/usage.js';
+import { privateBytesOf, sampleDuring, trackCores } from '../lib/usage.js';
 import { startWorker } from '../lib/worker.js';
 import { type Context, defineScenario, P99, type Sample } from '../runner/scenario.js';
 import { ATTACKS, prepareAttacks, startAttacks } from '../systems/abusive-clients.js';
@@ -28,13 +28,18 @@ async function measure(attacks: string[], context: Context<'clients'>): Promise<
   const term = (await cluster.metrics(1))('eraft_term');
   const module = new URL('../systems/abusive-clients.js', import.meta.url).href;
   const attacker = await startWorker(workspace, module, startAttacks, build, nodes, attacks, options.clients);
-  const [attacked, memory] = await sampleDuring(driver.run(GETS, context), 100, () => pids.map(privateBytesOf));
-  await attacker.assertRunning();
+  const cores = trackCores(pids);
+  const [attacked, memory] = await sampleDuring(driver.run(GETS, { seconds: context.seconds }), 100, () =>
+    pids.map(privateBytesOf),
+  );
   return {
     figures: {
       ...attacked.figures,
       'p99 alone, ms': alone.figures[P99] as number,
       [MEMORY]: Math.max(...memory.flat()) / MiB,
+      // An attack that has stopped working shows in these two.
+      "Nodes' CPU, cores": cores(),
+      'Attack iterations': await attacker.completedIterations(),
       Elections: (await cluster.metrics(1))('eraft_term') - term,
     },
   };

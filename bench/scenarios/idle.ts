@@ -10,7 +10,7 @@ const CORE_SHARE = 'CPU per node, % of a core';
 const MEMORY = 'Private memory, MiB';
 
 async function measure(pids: readonly number[], { seconds }: Context): Promise<Sample> {
-  await delay(500 * seconds); // A new process compiles code, and later shrinks its heap.
+  await delay((1_000 * seconds) / 2); // A new process compiles code, and later shrinks its heap.
   const cores = trackCores(pids);
   await delay(1_000 * seconds);
   const memory = Math.max(...pids.map(privateBytesOf)) / MiB;
@@ -24,6 +24,8 @@ export default defineScenario({
   gates: [CORE_SHARE, MEMORY],
   options: {},
   cases: { 'no data': null },
-  systems: { eraft: async () => async (_, turn) => measure((await EraftCluster.start(turn, { nodes: 3 })).pids, turn) },
-  competitors: { etcd: async () => async (_, turn) => measure((await EtcdCluster.start(turn)).pids, turn) },
+  systems: {
+    eraft: async () => async (_, ofCase) => measure((await EraftCluster.start(ofCase, { nodes: 3 })).pids, ofCase),
+  },
+  competitors: { etcd: async () => async (_, ofCase) => measure((await EtcdCluster.start(ofCase)).pids, ofCase) },
 });

@@ -26,7 +26,7 @@ export default defineScenario({
   systems: {
     async eraft(context) {
       const { driver } = await startFilledCluster(context, dataOf(context));
-      return (load, turn) => driver.measure(load, turn);
+      return (load, ofCase) => driver.measure(load, ofCase);
     },
   },
   competitors: { etcd: (context) => startEtcd(context, dataOf(context)) },

@@ -9,6 +9,8 @@ import type { EraftCluster } from '../systems/eraft-cluster.js';
 import type { Load } from '../systems/load.js';
 
 const REPLICAS = 3;
+/** A node that starts under a quota turns busy polling off by itself, but these get their quota later. */
+const FLAGS = ['--poll-micros', '0'];
 /** Nine nodes together get at most 60 % of the machine. With more than 0.2 cores each, they outrun the generator. */
 const QUOTA_CORES = Math.min(0.2, (0.6 * availableParallelism()) / 9);
 
@@ -29,14 +31,18 @@ const withNodes =
   async (load, context) => {
     const { workspace, seconds, warmup, options } = context;
     const data = { keys: 10_000, valueBytes: 256 };
-    const { cluster, driver } = await startFilledCluster(context, data, { nodes, shards: options.shards });
+    const { cluster, driver } = await startFilledCluster(context, data, {
+      nodes,
+      shards: options.shards,
+      flags: FLAGS,
+    });
     await waitUntilBalanced(cluster);
     await driver.run(load, { operations: Math.ceil((warmup * nodes) / REPLICAS) });
     limitProcesses(workspace, cluster.pids, { controller: 'cpu', cores: QUOTA_CORES });
     // Leaders move away from saturated nodes, and V8 optimizes the leader's code on their new nodes.
     await driver.run(load, { seconds: 3 * seconds });
     const usages = cluster.pids.map((pid) => trackCores([pid]));
-    const rate = (await driver.run(load, context)).figures[RATE] as number;
+    const rate = (await driver.run(load, { seconds: context.seconds })).figures[RATE] as number;
     const busiest = Math.max(...usages.map((usage) => usage()));
     return {
       figures: {

@@ -1,4 +1,4 @@
-import { defineScenario, keysOption, type StartSystem } from '../runner/scenario.js';
+import { DEFAULT_GATES, defineScenario, keysOption, P50, type StartSystem } from '../runner/scenario.js';
 import { startFilledCluster } from '../systems/driver.js';
 import type { Load } from '../systems/load.js';
 
@@ -6,7 +6,7 @@ const withShards =
   (shards: number): StartSystem<Load, 'keys'> =>
   async (context) => {
     const { driver } = await startFilledCluster(context, { keys: context.options.keys, valueBytes: 256 }, { shards });
-    return (load, turn) => driver.measure(load, turn);
+    return (load, ofCase) => driver.measure(load, ofCase);
   };
 
 export default defineScenario({
@@ -14,6 +14,7 @@ export default defineScenario({
   rounds: 3,
   seconds: 5,
   isDivisible: true,
+  gates: [...DEFAULT_GATES, P50],
   options: { keys: keysOption(100_000) },
   cases: {
     'put, 512 callers': { operation: 'put', callers: 512, connections: 8 },

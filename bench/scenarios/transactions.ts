@@ -7,7 +7,7 @@ const withShards =
   async (context) => {
     const { driver } = await startFilledCluster(context, { keys: context.options.keys, valueBytes: 256 }, { shards });
     // A transaction runs several times as much code as a put.
-    return (load, turn) => driver.measure(load, { ...turn, warmup: Math.ceil(turn.warmup / 8) });
+    return (load, ofCase) => driver.measure(load, { ...ofCase, warmup: Math.ceil(ofCase.warmup / 8) });
   };
 
 export default defineScenario({

@@ -1,3 +1,4 @@
+import { waitUntilIdle } from '../lib/usage.js';
 import { type Context, defineScenario, keysOption, type Measure } from '../runner/scenario.js';
 import { measureCpu, RateEstimates } from '../systems/driver.js';
 import { type RedisServer, runValkeyBenchmark, startEraftAsRedis, startValkey } from '../systems/redis-servers.js';
@@ -28,16 +29,17 @@ async function prepare(context: Context<'keys'>, { port, roles }: RedisServer): 
   await write(COMMANDS.SET, keys);
   await write('LPUSH range __data__', 100);
   const estimates = new RateEstimates();
-  return async (load, turn) => {
+  return async (load, ofCase) => {
     const supply = (count: number) => load.command === COMMANDS.LPOP && write('LPUSH queue __data__', count + 800);
-    const run = (count: number) => runValkeyBenchmark(turn, port, { ...load, keys }, count);
+    const run = (count: number) => runValkeyBenchmark(ofCase, port, { ...load, keys }, count);
     // The program reports an infinite rate for a run that takes less than a millisecond.
     const minimum = 400 + 4 * load.connections * load.pipeline;
-    const count = await estimates.operationsFor(JSON.stringify(load), turn.seconds, minimum, async (trial) => {
+    const count = await estimates.operationsFor(JSON.stringify(load), ofCase.seconds, minimum, async (trial) => {
       await supply(trial);
       return run(trial);
     });
     await supply(count);
+    await waitUntilIdle(Object.values(roles).flat());
     return measureCpu(roles, () => run(count));
   };
 }

@@ -10,7 +10,7 @@ import { EraftCluster } from '../systems/eraft-cluster.js';
 import type { Load } from '../systems/load.js';
 
 interface Case {
-  readonly operation: Load['operation'];
+  readonly load: Load;
   readonly isSecure: boolean;
 }
 
@@ -43,10 +43,10 @@ const withServer =
   (server: string): StartSystem<Case, 'keys'> =>
   async (context) => {
     const [plain, secure] = [await startNode(context, server, false), await startNode(context, server, true)];
-    return async ({ operation, isSecure }, turn) => {
+    return async ({ isSecure, load }, ofCase) => {
       const { cluster, driver } = isSecure ? secure : plain;
       // With one caller per connection, each operation is a message of its own, so a shorter warm-up suffices.
-      const sample = await driver.measure({ operation, callers: 64 }, { ...turn, warmup: Math.ceil(turn.warmup / 3) });
+      const sample = await driver.measure(load, { ...ofCase, warmup: Math.ceil(ofCase.warmup / 3) });
       const backend = (await cluster.status())?.nodes[0]?.httpBackend;
       if (backend?.kind !== server) throw new BenchError(`the node does not use ${server}: ${backend?.reason}`);
       return sample;
@@ -60,10 +60,10 @@ export default defineScenario({
   isDivisible: true,
   options: { keys: keysOption(10_000) },
   cases: {
-    'put, plain': { operation: 'put', isSecure: false },
-    'get, plain': { operation: 'get', isSecure: false },
-    'put, TLS and token': { operation: 'put', isSecure: true },
-    'get, TLS and token': { operation: 'get', isSecure: true },
+    'put, plain': { load: { operation: 'put', callers: 64 }, isSecure: false },
+    'get, plain': { load: { operation: 'get', callers: 64 }, isSecure: false },
+    'put, TLS and token': { load: { operation: 'put', callers: 64 }, isSecure: true },
+    'get, TLS and token': { load: { operation: 'get', callers: 64 }, isSecure: true },
   } as Record<string, Case>,
   systems: { uws: withServer('uws'), ws: withServer('ws') },
 });

@@ -100,9 +100,11 @@ export async function prepareAttacks(client: Client): Promise<void> {
 export async function startAttacks(build: Build, nodes: readonly NodeAddresses[], names: string[], clients: number) {
   const { Client } = await importClient(build);
   const endpoints = nodes.map(({ endpoint }) => endpoint);
+  let completed = 0;
   const repeat = async (client: Client, attack: Attack, node: NodeAddresses): Promise<never> => {
     for (;;) {
       await attack(client, node).catch(() => undefined);
+      completed += 1;
       await delay(ATTACK_PAUSE_MS);
     }
   };
@@ -111,5 +113,5 @@ export async function startAttacks(build: Build, nodes: readonly NodeAddresses[]
   );
   for (const [i, client] of connected.entries())
     void repeat(client, ATTACKS[names[i % names.length] as string] as Attack, nodes[i % nodes.length] as NodeAddresses);
-  return { assertRunning: (): void => undefined };
+  return { completedIterations: (): number => completed };
 }

@@ -8,6 +8,9 @@ import { CLIENT_CPU, type Context, CPU, type Figures, P50, P99, RATE, type Sampl
 import { type Credentials, EraftCluster } from './eraft-cluster.js';
 import { connectClients, type DataSet, type Extent, keyAt, type Load, type LoadMethods } from './load.js';
 
+/** The lengths of the shorter phases of a warm-up, as shares of its main phase. Each takes a few seconds. */
+const WARMUP_SHARES = { fewCallers: 1 / 40, oneCaller: 1 / 150 };
+
 /** What a load has achieved, whichever program generated it. */
 export interface Outcome {
   readonly operations: number;
@@ -54,7 +57,8 @@ export async function measureCpu(roles: Roles, run: () => Promise<Outcome>, idle
 export class Driver {
   readonly worker: Remote<LoadMethods>;
   readonly #roles: () => Promise<Roles>;
-  readonly #warm = new Set<string>();
+  readonly #warmOperations = new Set<Load['operation']>();
+  readonly #warmLoads = new Set<Load>();
 
   /** @param roles - Returns the processes whose CPU time counts. */
   constructor(worker: Remote<LoadMethods>, roles: () => Promise<Roles>) {
@@ -83,13 +87,12 @@ export class Driver {
   }
 
   async run(load: Load, extent: Extent): Promise<ReturnType<typeof outcomeOf>> {
-    // A context also serves as an extent, but cannot be sent to another process.
-    return outcomeOf(await this.worker.run(load, 'seconds' in extent ? { seconds: extent.seconds } : extent));
+    return outcomeOf(await this.worker.run(load, extent));
   }
 
   /** Runs a load for as long as `work` takes, and returns the results of both. */
   async runDuring<T>(load: Load, work: () => Promise<T>): Promise<[T, ReturnType<typeof outcomeOf>]> {
-    await this.run({ ...load, rate: undefined }, { operations: load.callers }); // opens the connections
+    await this.run({ ...load, rate: undefined }, { operations: 1 }); // opens the connections
     return Promise.all([work().finally(this.worker.stop), this.run(load, { seconds: Infinity })]);
   }
 
@@ -105,17 +108,19 @@ export class Driver {
    * in which more callers form larger batches, and so need more operations.
    */
   async warmUp(load: Load, operations: number): Promise<void> {
-    const name = JSON.stringify(load);
-    if (this.#warm.has(name)) return;
-    if (!this.#warm.has(load.operation)) {
-      const { operation } = load;
-      await this.run({ operation, callers: 4 }, { operations: Math.ceil(operations / 40) });
-      await this.run({ operation, callers: 512, connections: 8 }, { operations });
+    if (this.#warmLoads.has(load)) return;
+    const { operation, callers, rate, keys } = load;
+    const share = (fraction: number): Extent => ({ operations: Math.ceil(fraction * operations) });
+    if (!this.#warmOperations.has(operation)) {
+      await this.run({ operation, callers: 4 }, share(WARMUP_SHARES.fewCallers));
+      await this.run({ operation, callers: 512, connections: 8 }, share(1));
     }
-    const ofLoad = Math.ceil(load.rate === undefined ? (operations / 150) * Math.sqrt(load.callers) : operations / 150);
-    await this.run(load, load.keys === undefined ? { operations: ofLoad } : { seconds: operations / 150_000 });
+    // At a fixed rate, or on one contended key, batches stay small however many callers there are.
+    const batchFactor = rate === undefined && keys !== 1 ? Math.sqrt(callers) : 1;
+    await this.run(load, share(WARMUP_SHARES.oneCaller * batchFactor));
     await waitUntilIdle(Object.values(await this.#roles()).flat());
-    this.#warm.add(name).add(load.operation);
+    this.#warmOperations.add(operation);
+    this.#warmLoads.add(load);
   }
 }
 

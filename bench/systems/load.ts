@@ -1,6 +1,6 @@
 // Sends the operations of a scenario with the generator of `eraft bench`. This code runs in a worker process, beside
 // the client or the embedded store that it calls.
-import { setImmediate as nextTurn } from 'node:timers/promises';
+import { keyAt as paddedKeyAt } from '../../ts/cli/bench/keys.js';
 import { type Measurement, measure, type Schedule } from '../../ts/cli/bench/measure.js';
 import { valueGenerator } from '../../ts/cli/bench/values.js';
 import type { KeyValue } from '../../ts/client.js';
@@ -9,8 +9,6 @@ import type { Credentials } from './eraft-cluster.js';
 
 export const KEY_BYTES = 8;
 const FILL = { callers: 512, connections: 8 };
-/** A store that answers from memory resolves its promises at once, and would keep the generator's timers from firing. */
-const CALLS_PER_TURN_MAX = 4_096;
 const CONNECTIONS_OPENED_AT_ONCE = 100;
 const TIMEOUT_MS = 60_000;
 
@@ -20,7 +18,7 @@ export interface DataSet {
   readonly valueBytes: number;
 }
 
-export const keyAt = (index: number): string => String(index).padStart(KEY_BYTES, '0');
+export const keyAt = (index: number): string => paddedKeyAt(index, KEY_BYTES);
 
 /** Returns a data set whose values have this total size. They are large, so that gigabytes take minutes to write. */
 export const dataSetOfSize = (bytes: number): DataSet => ({ keys: Math.ceil(bytes / 4_000), valueBytes: 4_000 });
@@ -84,17 +82,18 @@ export function createLoadMethods(data: DataSet, connect: (count: number) => Pro
   const running = new Set<AbortController>();
 
   async function send(load: Load, extent: Extent, key: () => string): Promise<Measurement> {
+    const end = new AbortController();
+    running.add(end); // before the first wait, so that a `stop` that follows cannot overtake it
     const wanted = load.connections ?? Math.min(load.callers, 100);
     const stores = (await connect(wanted)).slice(0, wanted);
-    const [operation, inputs, end] = [OPERATIONS[load.operation], { key, value }, new AbortController()];
     const { seconds, operations } = { seconds: Infinity, operations: Infinity, ...extent };
+    const operation = OPERATIONS[load.operation];
+    const inputs = { key, value };
     let sent = 0;
     const sendOne = (_: string, caller: number): Promise<unknown> => {
       if (++sent === operations) end.abort();
-      const result = operation(stores[caller % stores.length] as KeyValue, inputs);
-      return sent % CALLS_PER_TURN_MAX === 0 ? result.then(() => nextTurn()) : result;
+      return operation(stores[caller % stores.length] as KeyValue, inputs);
     };
-    running.add(end);
     const source = { chooseKind: () => load.operation, send: sendOne };
     const schedule = { ...load, callers: Math.min(load.callers, operations), seconds };
     return measure(schedule, source, { signal: end.signal }).finally(() => running.delete(end));

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { BenchError } from '../lib/errors.js';
 import { requireProgram } from '../lib/programs.js';
-import { type Context, P50, P99, RATE } from '../runner/scenario.js';
+import { type Context, FAILED, P50, P99, RATE } from '../runner/scenario.js';
 import type { Outcome } from './driver.js';
 import { type DataSet, KEY_BYTES } from './load.js';
 
@@ -41,5 +41,5 @@ export async function runWrk(
   if (!(operations > 0)) throw new BenchError(`wrk received no successful response:\n${output}`);
   const failedPercent = (100 * (rejected + socketErrors)) / (responses + socketErrors);
   const rate = (1e6 * operations) / micros;
-  return { operations, figures: { [RATE]: rate, [P50]: p50 / 1_000, [P99]: p99 / 1_000, 'Failed, %': failedPercent } };
+  return { operations, figures: { [RATE]: rate, [P50]: p50 / 1_000, [P99]: p99 / 1_000, [FAILED]: failedPercent } };
 }

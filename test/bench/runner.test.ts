@@ -3,10 +3,12 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
+import { BenchError } from '../../bench/lib/errors.js';
+import type { ManagedProcess } from '../../bench/lib/processes.js';
 import { Workspace } from '../../bench/lib/workspace.js';
-import { compareBuilds, isPrecise, overallVerdict, type Verdict } from '../../bench/runner/comparison.js';
+import { compareBuilds, isPrecise, type Verdict } from '../../bench/runner/comparison.js';
 import { type Row, runRounds, type Subject } from '../../bench/runner/rounds.js';
-import { CPU, P99, RATE } from '../../bench/runner/scenario.js';
+import { CPU, FAILED, P99, RATE } from '../../bench/runner/scenario.js';
 import { ratiosTable, renderTable } from '../../bench/runner/tables.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { ROOT } from '../support/sources.js';
@@ -17,6 +19,16 @@ const rowOf = (system: string, figure: string, values: readonly number[]): Row =
   system,
   build: 'any',
   rounds: values.map((value) => ({ figures: { [figure]: value } })),
+});
+
+const contextIn = (workspace: Workspace) => ({
+  workspace,
+  options: {},
+  seconds: 3,
+  warmup: 1,
+  serveFlags: [],
+  versions: {},
+  log: () => undefined,
 });
 
 test('every round starts the systems again, their order alternates, and a round has the mean of its turns', async () => {
@@ -31,9 +43,8 @@ test('every round starts the systems again, their order alternates, and a round 
       return async (_, { seconds }) => ({ figures: { seconds, position: events.push(system) } });
     },
   });
-  const plan = { subjects: [subject('a'), subject('b')], cases: { only: null }, turns: 2 };
-  const context = { workspace, options: {}, seconds: 3, warmup: 1, serveFlags: [], versions: {}, log: () => undefined };
-  const rows = await runRounds({ ...plan, isComplete: (_, rounds) => rounds === 2 }, context);
+  const plan = { subjects: [subject('a'), subject('b')], cases: { only: null }, turns: 2, timeoutMinutes: 1 };
+  const rows = await runRounds({ ...plan, isComplete: (_, rounds) => rounds === 2 }, contextIn(workspace));
   assert.equal(events.join(), 'start a,start b,a,b,b,a,stop b,stop a,start b,start a,b,a,a,b,stop a,stop b');
   assert.deepEqual(
     rows.map(({ system, rounds }) => [system, ...rounds.map(({ figures }) => figures)]),
@@ -52,12 +63,34 @@ test('the verdict follows from the interval of the ratio, and from the direction
     [P99, [200, 201, 200, 199], 'inconclusive'], // no gate was measured
   ];
   for (const [figure, after, verdict] of table) {
-    const changes = compareBuilds(
+    const comparison = compareBuilds(
       [rowOf('eraft', figure, [100, 100, 100, 100]), rowOf('eraft', figure, after)],
       [CPU, RATE],
     );
-    assert.equal(overallVerdict(changes), verdict, `${figure} ${after}`);
+    assert.equal(comparison.verdict, verdict, `${figure} ${after}`);
   }
+});
+
+test('failures that appear are a change for the worse, although they have no ratio', () => {
+  const verdictOn = (before: number[], after: number[]): Verdict =>
+    compareBuilds([rowOf('eraft', FAILED, before), rowOf('eraft', FAILED, after)], [FAILED]).verdict;
+  assert.equal(verdictOn([0, 0, 0], [0, 0, 0]), 'no change');
+  assert.equal(verdictOn([0, 0, 0], [0, 1, 90]), 'worse');
+  assert.equal(verdictOn([0, 2, 0], [1, 0, 1]), 'no change');
+  assert.equal(verdictOn([80, 81, 80], [0, 0, 0]), 'better');
+});
+
+test('a measurement that never ends fails the run, and its processes are killed', async () => {
+  await using workspace = Workspace.create('test');
+  let sleeper: ManagedProcess | undefined;
+  const start: Subject['start'] = async () => (_, context) => {
+    sleeper = context.workspace.start('sleep', ['60']);
+    return new Promise(() => undefined);
+  };
+  const subjects = [{ system: 'a', build: { name: 'any', root: ROOT }, start }];
+  const plan = { subjects, cases: { only: null }, turns: 1, timeoutMinutes: 0.001, isComplete: () => true };
+  await assert.rejects(runRounds(plan, contextIn(workspace)), BenchError);
+  assert.equal(sleeper?.running, false);
 });
 
 test('on a machine whose speed varies twofold, a slowdown of 30 % is always found, and false alarms are rare', () => {
@@ -69,8 +102,8 @@ test('on a machine whose speed varies twofold, a slowdown of 30 % is always foun
       before.push(machine * (0.9 + 0.2 * random()));
       after.push(machine * (0.9 + 0.2 * random()) * slowdown);
       if (before.length < 6) continue;
-      const changes = compareBuilds([rowOf('eraft', CPU, before), rowOf('eraft', CPU, after)], [CPU]);
-      if (isPrecise(changes)) return overallVerdict(changes);
+      const comparison = compareBuilds([rowOf('eraft', CPU, before), rowOf('eraft', CPU, after)], [CPU]);
+      if (isPrecise(comparison)) return comparison.verdict;
     }
   };
   const count = (slowdown: number, verdict: Verdict): number =>
@@ -125,11 +158,11 @@ test("--against runs the other build's server and client in new processes in eac
     writeFileSync(join(workspace.dir, 'build/ts', file), `${record} export * from '${join(ROOT, 'build/ts', file)}';`);
   }
   const { code, output, results } = await runBench('kv', '--smoke', '--only', 'get, 64', '--against', workspace.dir);
-  const changes = results?.changes ?? [];
-  assert.equal(code, { worse: 3, inconclusive: 4, better: 0, 'no change': 0 }[overallVerdict(changes)], output);
+  const { changes, verdict } = results?.comparison ?? assert.fail(output);
+  assert.equal(code, { worse: 3, inconclusive: 4, better: 0, 'no change': 0 }[verdict], output);
   assert.equal(readFileSync(loaded, 'utf8'), `${'cli/main.js '.repeat(3)}client.js `.repeat(2));
   for (const figure of [RATE, CPU, 'leader: main, µs', 'client: main, µs']) {
     const change = changes.find((each) => each.figure === figure);
-    assert.ok(change !== undefined && change.low <= change.ratio, figure);
+    assert.ok(change?.ratio !== undefined && change.ratio.low <= change.ratio.high, figure);
   }
 });
