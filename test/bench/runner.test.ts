@@ -153,9 +153,13 @@ test("--against runs the other build's server and client in new processes in eac
   const loaded = join(workspace.dir, 'loaded');
   mkdirSync(join(workspace.dir, 'build/ts/cli'), { recursive: true });
   writeFileSync(join(workspace.dir, 'package.json'), '{"type":"module"}');
-  for (const file of ['client.js', 'cli/main.js']) {
+  const delegations = {
+    'client.js': `export * from '${join(ROOT, 'build/ts/client.js')}';`,
+    'cli/main.js': `await import((process.argv[1] = '${join(ROOT, 'build/ts/cli/main.js')}'));`,
+  };
+  for (const [file, delegation] of Object.entries(delegations)) {
     const record = `import fs from 'node:fs'; fs.appendFileSync('${loaded}', '${file} ');`;
-    writeFileSync(join(workspace.dir, 'build/ts', file), `${record} export * from '${join(ROOT, 'build/ts', file)}';`);
+    writeFileSync(join(workspace.dir, 'build/ts', file), record + delegation);
   }
   const { code, output, results } = await runBench('kv', '--smoke', '--only', 'get, 64', '--against', workspace.dir);
   const { changes, verdict } = results?.comparison ?? assert.fail(output);

@@ -16,6 +16,7 @@ const SELECTIONS: Readonly<Record<string, readonly string[]>> = {
   'cold-start': ['--only', 'get'],
   connections: ['--only', ' 64 connections'],
   hostile: ['--only', 'all together'],
+  micro: ['--only', 'get', '--only', 'apply', '--only', 'encode'],
   scale: ['--system', '6 nodes'],
   valkey: ['--only', '50 pipelines', '--only', 'GET'],
 };
