@@ -1,5 +1,6 @@
 // Each connection has one request in flight. The limits on the number of connections are raised, and all others have
 // their defaults, so the requests that a node rejects are part of the result.
+import { descriptorShares } from '../../ts/base/process-limits.js';
 import { openFilesOf, sampleDuring } from '../lib/usage.js';
 import { type Context, defineScenario, FAILED, keysOption, type Sample } from '../runner/scenario.js';
 import { Driver, measureCpu, type Outcome, RateEstimates, startFilledCluster } from '../systems/driver.js';
@@ -53,14 +54,26 @@ const PROTOCOLS: Record<string, (target: Target, context: Context) => Promise<()
   },
 };
 
-/** Also counts the node's open files, which shows whether it really had all the connections. */
-async function measureLoad(pid: number, run: () => Promise<Outcome>): Promise<Sample> {
+/** Also counts the connections that the node really had, from the growth of its open files since it had none. */
+async function measureLoad(pid: number, otherFiles: number, run: () => Promise<Outcome>): Promise<Sample> {
   const measured = measureCpu({ node: [pid] }, run);
-  const [sample, openFiles] = await sampleDuring(measured, 1_000, () => openFilesOf(pid));
-  return {
-    ...sample,
-    figures: { ...sample.figures, [FAILED]: sample.figures[FAILED] ?? 0, 'Open files': Math.max(...openFiles) },
-  };
+  const [{ figures, ...sample }, openFiles] = await sampleDuring(measured, 1_000, () => openFilesOf(pid));
+  const connections = Math.max(...openFiles) - otherFiles;
+  return { ...sample, figures: { Connections: connections, ...figures, [FAILED]: figures[FAILED] ?? 0 } };
+}
+
+/** A node divides its file descriptors evenly among its listeners, so it gets a Redis listener only if it needs one. */
+async function startNode(context: Context<'keys' | 'connectionsMax'>, hasRedis: boolean) {
+  const { keys, connectionsMax } = context.options;
+  const data = { keys, valueBytes: 256 };
+  const limits = Object.entries(LIMIT_MARGINS).map(([flag, margin]) => `${flag}=${connectionsMax + margin}`);
+  const flags = [...(hasRedis ? REDIS_FLAGS : []), ...limits];
+  const { cluster } = await startFilledCluster(context, data, { nodes: 1, flags });
+  const possible = Math.floor((0.99 * descriptorShares().clients) / (hasRedis ? 2 : 1));
+  if (possible < connectionsMax)
+    context.log(`the limit on open files allows only ${possible} connections; raise ulimit -n`);
+  const { pid } = cluster.process(1);
+  return { cluster, data, pid, otherFiles: openFilesOf(pid), connectionsMax: Math.min(possible, connectionsMax) };
 }
 
 export default defineScenario({
@@ -83,14 +96,12 @@ export default defineScenario({
   ),
   systems: {
     async eraft(context) {
-      const { keys, connectionsMax } = context.options;
-      const data = { keys, valueBytes: 256 };
-      const limits = Object.entries(LIMIT_MARGINS).map(([flag, margin]) => `${flag}=${connectionsMax + margin}`);
-      const flags = [...REDIS_FLAGS, ...limits];
-      const { cluster } = await startFilledCluster(context, data, { nodes: 1, flags });
+      const plain = await startNode(context, false);
+      const withRedis = await startNode(context, true);
       return async ({ prepare, operation, count }, ofCase) => {
-        const run = await prepare({ cluster, data, operation, connections: Math.min(count, connectionsMax) }, ofCase);
-        return measureLoad(cluster.process(1).pid, run);
+        const { pid, otherFiles, connectionsMax, ...node } = prepare === PROTOCOLS.Redis ? withRedis : plain;
+        const run = await prepare({ ...node, operation, connections: Math.min(count, connectionsMax) }, ofCase);
+        return measureLoad(pid, otherFiles, run);
       };
     },
   },
