@@ -34,6 +34,7 @@ export class UwsBackendRequest implements BackendRequest {
     this.#nativeResponse = native;
     this.#response = response;
     this.#bodyCollector = bodyCollector;
+    response.hasUnreadChunks = this.#headers.has('transfer-encoding');
   }
 
   /** The client's IP address, or '' after a disconnect. */
@@ -51,7 +52,9 @@ export class UwsBackendRequest implements BackendRequest {
       this.#nativeResponse.onData((chunk, isLast) => {
         // Copy the chunk, because it is valid only during this callback.
         body.append(new Uint8Array(chunk.slice(0)));
-        if (isLast) body.end();
+        if (!isLast) return;
+        this.#response.hasUnreadChunks = false;
+        body.end();
       });
     });
   }
@@ -77,6 +80,11 @@ export class UwsBackendResponse implements BackendResponse {
   started = false;
   /** If set, status 503 closes the connection, so that the client retries on a new one. */
   closesIfUnavailable = false;
+  /**
+   * If set, the response closes the connection. The library would otherwise parse and discard the rest of a chunked
+   * request body, which needs no token, may never end, and cannot be paused.
+   */
+  hasUnreadChunks = false;
   readonly #native: UwsResponse;
   /** True for a HEAD request, whose response has no body. */
   readonly #isHeadRequest: boolean;
@@ -131,7 +139,8 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   #sendNow(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
-    const closeConnection = headers.Connection === 'close' || (status === 503 && this.closesIfUnavailable);
+    const closeConnection =
+      headers.Connection === 'close' || this.hasUnreadChunks || (status === 503 && this.closesIfUnavailable);
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
     if (!this.#isHeadRequest && !closeConnection && bytes.length > 0) {
       this.#sendWithBackpressure(status, headers, bytes);
