@@ -1,13 +1,15 @@
 // Runs one table of clients without a token against every listener of a node, on both web servers, with and without
 // TLS. The node shares this process, so its work is counted per event-loop turn instead of being timed.
 import assert from 'node:assert/strict';
+import { createCipheriv, createHmac } from 'node:crypto';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
 import { test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import { connect as connectTls, createSecureContext } from 'node:tls';
+import { connect as connectTls, createSecureContext, type TLSSocket } from 'node:tls';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
 import { encodePeerFrame, PEER_FRAME, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
@@ -19,7 +21,7 @@ import { HttpApi } from '../../ts/server/http/api.js';
 import { Dispatcher } from '../../ts/server/redis/dispatch.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { loadTls } from '../../ts/tls/load.js';
-import { SMALL_RECORDS_MAX } from '../../ts/tls/small-records.js';
+import { KEY_UPDATES_MAX, SMALL_RECORDS_MAX } from '../../ts/tls/record-limits.js';
 import type { TlsContext } from '../../ts/tls/tls.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ROOT_TOKEN, SMALL_STORE_OPTIONS } from '../support/access-control.js';
@@ -52,7 +54,7 @@ interface HostileClient {
 
 const host = '127.0.0.1';
 const pems = await issueNodeCert(1);
-const secureContext = createSecureContext({ ca });
+const secureContext = createSecureContext({ ca, ciphers: 'TLS_AES_256_GCM_SHA384' });
 
 const request = (target: string, ...headers: string[]): string =>
   [`${target} HTTP/1.1`, `Host: ${host}`, ...headers, '', ''].join('\r\n');
@@ -84,8 +86,8 @@ function incompleteHello(): Uint8Array {
   return frame.subarray(0, -1);
 }
 
-/** Starts TLS on a plain socket, and sends many records of one byte in one write. */
-async function sendSmallRecords(socket: Socket, prefix: string): Promise<void> {
+/** Starts TLS on a plain socket, which can still be written to directly. */
+function startTls(socket: Socket): TLSSocket {
   const transport = new Duplex({
     read: () => undefined,
     write: (bytes, _, done) => {
@@ -94,11 +96,41 @@ async function sendSmallRecords(socket: Socket, prefix: string): Promise<void> {
     },
   });
   socket.on('data', (bytes) => transport.push(bytes));
-  const tls = connectTls({ socket: transport, host, secureContext }).on('error', () => undefined);
+  return connectTls({ socket: transport, host, secureContext }).on('error', () => undefined);
+}
+
+/** Sends many records of one byte in one write. */
+async function sendSmallRecords(socket: Socket, prefix: string): Promise<void> {
+  const tls = startTls(socket);
   await new Promise((done) => tls.write(prefix, done));
   socket.cork();
   for (let i = 0; i <= SMALL_RECORDS_MAX; i++) await new Promise((done) => tls.write('a', done));
   socket.uncork();
+}
+
+/** HKDF-Expand-Label with an empty context (RFC 8446, section 7.1). */
+function expandLabel(secret: Buffer, label: string, length: number): Buffer {
+  const info = Buffer.from([0, length, 6 + label.length, ...Buffer.from(`tls13 ${label}`), 0, 1]);
+  return createHmac('sha384', secret).update(info).digest().subarray(0, length);
+}
+
+/** Sends TLS 1.3 KeyUpdate messages in one write. Node.js has no API for them, so they are encrypted here. */
+async function sendKeyUpdates(socket: Socket): Promise<void> {
+  let secret: Buffer = Buffer.alloc(0);
+  const tls = startTls(socket).on('keylog', (line) => {
+    const [label, , hex = ''] = line.toString().trim().split(' ');
+    if (label === 'CLIENT_TRAFFIC_SECRET_0') secret = Buffer.from(hex, 'hex');
+  });
+  await once(tls, 'session'); // the node has received the end of the handshake
+  const header = Buffer.of(23, 3, 3, 0, 22);
+  const keyUpdate = Buffer.of(24, 0, 0, 1, 0, 22);
+  const records: Buffer[] = [];
+  for (let i = 0; i <= KEY_UPDATES_MAX; i++) {
+    const cipher = createCipheriv('aes-256-gcm', expandLabel(secret, 'key', 32), expandLabel(secret, 'iv', 12));
+    records.push(header, cipher.setAAD(header).update(keyUpdate), cipher.final(), cipher.getAuthTag());
+    secret = expandLabel(secret, 'traffic upd', 48);
+  }
+  socket.write(Buffer.concat(records));
 }
 
 const PIPELINED_REQUESTS: Readonly<Record<string, string>> = {
@@ -205,6 +237,15 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   ...(['http', 'redis', 'peer'] as const).flatMap((listener): HostileClient[] => [
     { name: 'sends nothing', listener, attack: () => undefined, skipsTls: true, ...MORE_THAN_FIT },
     { name: 'floods in plain text', listener, attack: flood('x'), skipsTls: true, appliesTo: withTls },
+    {
+      name: 'sends TLS key updates',
+      listener,
+      attack: sendKeyUpdates,
+      skipsTls: true,
+      closedMin: 4,
+      // uWebSockets.js does not report key updates. The peer port ends a connection without a certificate in any case.
+      appliesTo: ({ server, hasTls }) => hasTls && server === 'ws' && listener !== 'peer',
+    },
   ]),
 ];
 

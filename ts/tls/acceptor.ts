@@ -10,7 +10,7 @@ import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
 import { TLS_REQUIRED_MESSAGE } from './probe.js';
-import { limitSmallRecords } from './small-records.js';
+import { limitTlsRecords } from './record-limits.js';
 
 /** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
 export type ReloadListener = (caRemoved: boolean) => void;
@@ -186,7 +186,7 @@ export class TlsAcceptor {
    * message. One read per event-loop turn is enough for that, and keeps a fast sender from delaying other connections.
    */
   #reject(socket: Socket, reason: string): void {
-    limitSmallRecords(socket, this.#clock, /* isAuthenticated */ () => false);
+    limitTlsRecords(socket, this.#clock, /* isAuthenticated */ () => false);
     socket.on('data', () => {
       socket.pause();
       this.#clock.endOfTurn(() => socket.resume());

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net';
-import { limitSmallRecords } from '../../tls/small-records.js';
+import { limitTlsRecords } from '../../tls/record-limits.js';
 
 /** Each of these sockets can hold two reads of 64 KiB, and the responses to its pipelined requests. */
 export const BACKLOGGED_SOCKETS_MAX = 256;
@@ -16,7 +16,7 @@ export class UnauthenticatedSockets {
 
   add(socket: Socket): void {
     this.#all.add(socket);
-    limitSmallRecords(socket, { endOfTurn: setImmediate }, () => !this.#all.has(socket));
+    limitTlsRecords(socket, { endOfTurn: setImmediate }, () => !this.#all.has(socket));
   }
 
   /** Called when the socket has authenticated or closed. */

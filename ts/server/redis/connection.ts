@@ -13,7 +13,7 @@ import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import { authenticatedClientName } from '../../tls/identity.js';
-import { limitSmallRecords } from '../../tls/small-records.js';
+import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { OrderingClass } from './command.js';
 import { type Dispatcher, dispatch, type ParsedCommand } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
@@ -127,7 +127,7 @@ export class RedisConnection implements SessionConnection {
     this.#logger = logger;
     this.#onMemoryGrowth = onMemoryGrowth;
     this.session = openSession(this);
-    limitSmallRecords(socket, clock, () => this.session.caller !== undefined);
+    limitTlsRecords(socket, clock, () => this.session.caller !== undefined);
     socket.on('data', (chunk) => {
       this.session.onBytesReceived(chunk.length);
       if (this.#state === 'open') this.#reader.append(chunk);

@@ -12,6 +12,7 @@ import type { Logger } from '../../base/logger.js';
 import { type FrameService, LocalTransport } from '../../client/local-transport.js';
 import type { AccessControl } from '../../kv/auth/access-control.js';
 import type { TlsAcceptor } from '../../tls/acceptor.js';
+import { limitTlsRecords } from '../../tls/record-limits.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { formatHostPort, type HostPort, isWildcard, tryParseHostPort } from '../../transport/address.js';
 import { Authenticator } from './authenticator.js';
@@ -203,6 +204,7 @@ export class RedisServer {
       const reason =
         this.#attached === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
       this.stats.dropped++;
+      limitTlsRecords(socket, this.#options.clock, /* isAuthenticated */ () => false);
       socket.end(`-${reason}\r\n`, () => socket.destroy());
       return;
     }
