@@ -220,7 +220,12 @@ test("confidence intervals match a table of Student's t distribution", () => {
 const runsOf = (latenciesMs: readonly number[]) => Promise.all(latenciesMs.map(async (ms) => [await resultOf([ms])]));
 
 function verdictOf(name: string, baselines: BenchResult[][], candidates: BenchResult[][], force = false) {
-  const { differences } = compareRuns(baselines, candidates, { tolerancePercent: 10, force });
+  const startedOn = (day: number, runs: BenchResult[][]) =>
+    runs.map((run, hour) => run.map((step) => ({ ...step, startedAt: new Date(2026, 0, day, hour).toISOString() })));
+  const { differences } = compareRuns(startedOn(1, baselines), startedOn(2, candidates), {
+    tolerancePercent: 10,
+    force,
+  });
   return differences.find((difference) => difference.name === name)?.verdict;
 }
 
@@ -231,6 +236,8 @@ test('a change is a regression only if it exceeds both the tolerance and the noi
     [[7, 7.1, 6.9], 'improvement'],
     [[10.5, 10.6, 10.4], 'within tolerance'],
     [[8, 13, 21], 'inconclusive'],
+    [[6, 10, 16], 'inconclusive'],
+    [[10.8, 10.9, 11], 'inconclusive'],
   ] as const)
     assert.equal(verdictOf('put p99', baselines, await runsOf(latenciesMs)), expected);
 });
@@ -250,5 +257,15 @@ test('new failures are a regression, and different loads are compared only by fo
   for (const name of ['errors', 'put p99']) assert.equal(verdictOf(name, [[good]], [[failing]]), 'regression');
   const larger = { ...good, plan: { ...PLAN, valueBytes: 11 } };
   assert.throws(() => verdictOf('put p99', [[good]], [[larger]]), UsageError);
-  assert.equal(verdictOf('put p99', [[good]], [[larger]], /* force */ true), 'within tolerance');
+  assert.equal(verdictOf('errors', [[good]], [[larger]], /* force */ true), 'within tolerance');
+});
+
+test('a run that is given twice is refused, on one side or on both', async () => {
+  const result = await resultOf([1]);
+  const runOf = (day: number) => [{ ...result, startedAt: new Date(2026, 0, day).toISOString() }];
+  const compare = (before: number[], after: number[]) =>
+    compareRuns(before.map(runOf), after.map(runOf), { tolerancePercent: 10, force: true });
+  compare([1, 2], [3, 4]);
+  assert.throws(() => compare([1, 1], [3, 4]), UsageError);
+  assert.throws(() => compare([1, 2], [3, 1]), UsageError);
 });

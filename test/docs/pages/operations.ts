@@ -86,7 +86,7 @@ async function testLoadTest(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise
     await workstation.run(takeSnippet(name).replace('; done', ` ${short} --keys 200; done`));
   const compare = takeSnippet('bench compare');
   await workstation.run(`${compare} || [ $? = 4 ]`, /put p99/);
-  const plant = '.seconds *= 1e9';
+  const plant = '.seconds *= 1e9 | .startedAt |= "1" + .[1:]';
   await workstation.run(`for i in 1 2 3; do jq '${plant}' before-$i.json > after-$i.json; done`);
   await workstation.run(`${compare}; [ $? = 4 ]`, /throughput.*regression/);
   await workstation.run(`${takeSnippet('--data-size').replace('20GiB', '200KiB')} ${short}`, /no errors/);

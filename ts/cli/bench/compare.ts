@@ -123,11 +123,12 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
   }
   const toPercent = (logarithm: number): number => 100 * Math.expm1(logarithm);
   const isWorse = metric.unit === 'per second' ? change < 0 : change > 0;
+  const isTolerated = (percent: number): boolean => Math.abs(percent) <= tolerancePercent;
   const isCertain = Math.abs(change) > margin;
   let verdict: Difference['verdict'] = isWorse ? 'regression' : 'improvement';
-  if (!isCertain) verdict = 'inconclusive';
-  if (Math.abs(toPercent(change)) <= tolerancePercent) verdict = 'within tolerance';
+  if (!isCertain || isTolerated(toPercent(change))) verdict = 'inconclusive';
   const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;
+  if (intervalPercent.every(isTolerated)) verdict = 'within tolerance';
   return { ...values, changePercent: toPercent(change), ...(margin >= 0 && { intervalPercent }), verdict };
 }
 
@@ -139,12 +140,26 @@ function compareFailures(baselineRuns: Run, candidateRuns: Run, tolerancePercent
   return { name: 'errors', unit: 'percent', baseline, candidate, verdict } as const;
 }
 
-/** @throws UsageError if the runs have different loads, unless `force` is set. */
+/** Copies of a run do not vary, so they would make any change look certain. */
+function rejectDuplicates(runs: readonly Run[]): void {
+  const startTimes = runs.map(([first]) => first?.startedAt);
+  const repeated = startTimes.find((time, i) => startTimes.indexOf(time) !== i);
+  if (repeated === undefined) return;
+  const reason = `several results started at ${repeated}`;
+  throw new UsageError(
+    'the same run is given more than once',
+    reason,
+    'name each run once, and add runs by repeating the benchmark',
+  );
+}
+
+/** @throws UsageError if a run is given twice, or if the runs have different loads and `force` is not set. */
 export function compareRuns(
   baselines: readonly Run[],
   candidates: readonly Run[],
   { tolerancePercent, force }: { tolerancePercent: number; force: boolean },
 ): Comparison {
+  rejectDuplicates([...baselines, ...candidates]);
   const [first = []] = baselines;
   const mismatch = [...new Set([...baselines, ...candidates].flatMap((run) => planDifferences(first, run)))].join(', ');
   if (mismatch !== '' && !force)
