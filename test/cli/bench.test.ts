@@ -11,7 +11,7 @@ import { compareRuns } from '../../ts/cli/bench/compare.js';
 import { LoadGenerator } from '../../ts/cli/bench/generator.js';
 import { summarizeLatency } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { measure } from '../../ts/cli/bench/measure.js';
+import { measure, measureSource } from '../../ts/cli/bench/measure.js';
 import { DISTRIBUTIONS } from '../../ts/cli/bench/plan.js';
 import { type BenchResult, describeCaveats, renderSweep } from '../../ts/cli/bench/report.js';
 import { meanInterval } from '../../ts/cli/bench/statistics.js';
@@ -268,4 +268,27 @@ test('a run that is given twice is refused, on one side or on both', async () =>
   compare([1, 2], [3, 4]);
   assert.throws(() => compare([1, 1], [3, 4]), UsageError);
   assert.throws(() => compare([1, 2], [3, 1]), UsageError);
+});
+
+test('open loop: a backlog from the warm-up does not raise the throughput above the target rate', async () => {
+  const recorder = new Recorder();
+  for (let i = 0; i < 10_000; i++) recorder.recordSuccess('put', 1);
+  const source = { start: async () => {}, stop: async () => {}, take: async () => recorder.take() };
+  const { perSecond, kinds } = await measureSource(source, { callers: 1, rate: 5, seconds: 0 });
+  assert.deepEqual([perSecond, kinds.put?.perSecond], [5, 5]);
+});
+
+test('open loop: a phase delays the first operation', async () => {
+  const generator = new LoadGenerator(putsOf(async () => {}));
+  await generator.start({ callers: 1, rate: 1e-6, phase: 0.5 });
+  await generator.stop();
+  const { operations, notStarted } = await generator.take();
+  assert.deepEqual([operations, notStarted], [0, 0]);
+});
+
+test('a relative throughput is neither rounded up nor above 100%', async () => {
+  const thresholds = { ...NO_ERRORS, throughput: parseAmount('--min-throughput', '99%') };
+  const result = { ...(await resultOf([1])), seconds: 2.01 };
+  const percents = [1, 2, 4].map((operations) => judge({ ...result, operations }, 1, thresholds)[1]?.actual);
+  assert.deepEqual(percents, [50, 100, 100]);
 });

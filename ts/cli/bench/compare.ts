@@ -83,7 +83,11 @@ function metricsOf({ kinds }: BenchResult): Metric[] {
     of: (period) => period.kinds[kind]?.percentilesOfAllUs[percentile],
   });
   return [
-    { name: 'throughput', unit: 'per second', of: ({ operations, seconds }) => operations / seconds || undefined },
+    {
+      name: 'throughput',
+      unit: 'per second',
+      of: ({ operations, seconds, plan }) => Math.min(operations / seconds, plan?.rate || Infinity) || undefined,
+    },
     ...Object.keys(kinds).flatMap((kind) => [latency(kind, 'p50'), latency(kind, 'p99')]),
     {
       name: 'server CPU per operation',

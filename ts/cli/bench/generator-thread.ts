@@ -58,7 +58,9 @@ function createCommands(clients: readonly Client[]): Record<Command, (load?: Loa
       await source.watchers?.start();
       // The rate is divided like the connections, so that each connection carries the same load.
       const rate = load?.rate && (load.rate * clients.length) / plan.connections;
-      await generator.start({ callers: clients.length * plan.inFlight, rate });
+      // The threads take turns, and the half step keeps operations off the start and the end of the measurement.
+      const phase = (assignment.thread + 0.5) / plan.threads;
+      await generator.start({ callers: clients.length * plan.inFlight, rate, phase });
     },
     take: () => generator.take(),
     async stop(): Promise<void> {

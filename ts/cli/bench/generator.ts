@@ -19,6 +19,8 @@ export interface Load {
   readonly callers: number;
   /** Operations per second. Absent for a closed loop. */
   readonly rate?: number | undefined;
+  /** In an open loop, delays the schedule by this fraction of the interval between operations. Default: 0. */
+  readonly phase?: number | undefined;
 }
 
 export interface Operations {
@@ -52,11 +54,11 @@ export class LoadGenerator implements LoadSource {
     this.#recorder = recorder;
   }
 
-  async start({ callers, rate }: Load): Promise<void> {
+  async start({ callers, rate, phase = 0 }: Load): Promise<void> {
     this.#isRunning = true;
     this.#backlog = 0;
     this.#busyMs = performance.eventLoopUtilization().active;
-    this.#drain = rate === undefined ? this.#startClosedLoop(callers) : await this.#startOpenLoop(callers, rate);
+    this.#drain = rate === undefined ? this.#startClosedLoop(callers) : await this.#startOpenLoop(callers, rate, phase);
   }
 
   async take(): Promise<Tally> {
@@ -111,7 +113,7 @@ export class LoadGenerator implements LoadSource {
    *          starts. At high rates, all operations within `BURST_MS` share one due time. Operations that have not
    *          started at the end are reported as `notStarted`.
    */
-  async #startOpenLoop(callers: number, rate: number): Promise<() => Promise<void>> {
+  async #startOpenLoop(callers: number, rate: number, phase: number): Promise<() => Promise<void>> {
     const burstSize = Math.ceil((rate * BURST_MS) / 1_000);
     const burstMs = (burstSize * 1_000) / rate;
     // Idle callers wait in a ring, so that they take turns and all connections are used at a low rate too.
@@ -137,8 +139,8 @@ export class LoadGenerator implements LoadSource {
       startDueOperations();
     };
     // The pacer ticks once per burst, or at equal fractions of that interval.
-    const pacer = await Pacer.start(burstMs / Math.ceil(burstMs / PACER_INTERVAL_MS_MAX), onTick);
-    onTick(); // The first burst is due now, one interval before the pacer's first tick.
+    const pacer = await Pacer.start(burstMs / Math.ceil(burstMs / PACER_INTERVAL_MS_MAX), onTick, phase * burstMs);
+    onTick(); // Without a phase, the first burst is due now.
     return async () => {
       void pacer.stop();
       if (completedCount < startedCount) await new Promise<void>((resolve) => (onIdle = resolve));

@@ -82,8 +82,10 @@ export interface Measurement extends Summary {
   readonly batches: readonly Summary[];
 }
 
-function summarize(tally: Tally, seconds: number): Summary {
+/** @param rate - Limits the throughput. Operations beyond the target rate were due earlier, such as in the warm-up. */
+function summarize(tally: Tally, seconds: number, rate = Infinity): Summary {
   const { operations, notStarted } = tally;
+  const rateOf = (count: number): number => Math.round(count / Math.max(seconds, operations / rate));
   const startedCount = Math.max(1, operations + sum(tally.errors.values()));
   const kinds = [...tally.kinds].map(([kind, { latency, serviceLatency, failed }]): [string, OperationSummary] => {
     const fromSending = summarizeLatency(serviceLatency);
@@ -91,7 +93,7 @@ function summarize(tally: Tally, seconds: number): Summary {
     const unanswered = failed + (notStarted * (latency.count + failed)) / startedCount;
     const summary = {
       operations: latency.count,
-      perSecond: Math.round(latency.count / seconds),
+      perSecond: rateOf(latency.count),
       failed,
       latency: summarizeLatency(latency),
       ...(fromSending && { serviceLatency: fromSending }),
@@ -102,7 +104,7 @@ function summarize(tally: Tally, seconds: number): Summary {
   return {
     seconds,
     operations,
-    perSecond: Math.round(operations / seconds),
+    perSecond: rateOf(operations),
     errors: Object.fromEntries([...tally.errors].sort()),
     kinds: Object.fromEntries(kinds.sort(([a], [b]) => a.localeCompare(b))),
   };
@@ -180,8 +182,8 @@ export async function measureSource(
 ): Promise<Measurement> {
   await source.start(schedule);
   const warmup = await warmUp(source, schedule, options.signal);
-  options.onStart?.();
   const [startedAt, startMs, cpuAtStart] = [new Date().toISOString(), performance.now(), process.cpuUsage()];
+  options.onStart?.();
   const { total, ...samples } = await sampleEverySecond(source, schedule.seconds, options);
   await source.stop();
   mergeTally(total, await source.take());
@@ -190,7 +192,7 @@ export async function measureSource(
   return {
     startedAt,
     endedAt: new Date().toISOString(),
-    ...summarize(total, elapsedMs / 1_000),
+    ...summarize(total, elapsedMs / 1_000, schedule.rate),
     cpuMicros: user + system,
     utilization: Math.min(1, Math.max(...total.busyMs.values()) / elapsedMs),
     backlogMax: total.backlogMax,

@@ -10,7 +10,7 @@ const { sharedFlags, intervalMs } = workerData as PacerWorkerData;
  *   slightly later, so counting from the arrival would delay every tick.
  */
 function run(start: bigint): void {
-  for (let nextTickMs = intervalMs; ; nextTickMs += intervalMs) {
+  for (let nextTickMs = 0; ; nextTickMs += intervalMs) {
     const remainingMs = nextTickMs - Number(process.hrtime.bigint() - start) / 1e6;
     if (remainingMs > 0) Atomics.wait(sharedFlags, FLAG_INDEX.stopped, 0, remainingMs);
     if (Atomics.load(sharedFlags, FLAG_INDEX.stopped) !== 0) return;

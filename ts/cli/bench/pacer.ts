@@ -17,21 +17,24 @@ export const FLAG_INDEX = { stopped: 0, tickPending: 1 } as const;
 
 export class Pacer {
   /** The start of the schedule, on the `performance.now()` clock. */
-  readonly startMs = performance.now();
+  readonly startMs: number;
   readonly #worker: Worker;
   readonly #sharedFlags: Int32Array;
 
-  private constructor(worker: Worker, sharedFlags: Int32Array) {
+  private constructor(worker: Worker, sharedFlags: Int32Array, delayMs: number) {
+    this.startMs = performance.now() + delayMs;
     this.#worker = worker;
     this.#sharedFlags = sharedFlags;
-    worker.postMessage(process.hrtime.bigint()); // hrtime is the same in all threads
+    worker.postMessage(process.hrtime.bigint() + BigInt(Math.round(delayMs * 1e6))); // hrtime is the same in all threads
   }
 
   /**
    * Calls `onTick` every `intervalMs` milliseconds, counted from `startMs`, until `stop` is called. A tick is typically
    * late by a few tens of microseconds.
+   *
+   * @param delayMs - The time until `startMs`, at which the first tick is due.
    */
-  static async start(intervalMs: number, onTick: () => void): Promise<Pacer> {
+  static async start(intervalMs: number, onTick: () => void, delayMs = 0): Promise<Pacer> {
     const sharedFlags = new Int32Array(new SharedArrayBuffer(8));
     const workerData: PacerWorkerData = { sharedFlags, intervalMs };
     const worker = new Worker(new URL('./pacer-thread.js', import.meta.url), { workerData });
@@ -40,7 +43,7 @@ export class Pacer {
       Atomics.store(sharedFlags, FLAG_INDEX.tickPending, 0);
       onTick();
     });
-    return new Pacer(worker, sharedFlags);
+    return new Pacer(worker, sharedFlags, delayMs);
   }
 
   async stop(): Promise<void> {

@@ -58,6 +58,11 @@ export function failuresOf({ operations, errors, warmup }: Measurement): Record<
   return { count, percent: (100 * count) / Math.max(1, count + operations + warmup.operations) };
 }
 
+/** Counts whole operations, because the rounded `perSecond` is too coarse at a low rate. */
+function percentOfTarget({ operations, seconds }: Measurement, rate: number): number {
+  return Math.min(100, (100 * operations) / Math.max(1, Math.floor(rate * seconds)));
+}
+
 /** @param rate - The target rate, or 0 for a closed loop. */
 export function judge(measurement: Measurement, rate: number, thresholds: Thresholds): Verdict[] {
   const { errors, throughput, latencies } = thresholds;
@@ -67,7 +72,7 @@ export function judge(measurement: Measurement, rate: number, thresholds: Thresh
   const verdicts = [atMost('errors', errors.unit, errors.value, failuresOf(measurement)[errors.unit])];
   if (throughput !== undefined && (throughput.unit === 'count' || rate > 0)) {
     const { unit, value: limit } = throughput;
-    const actual = unit === 'count' ? measurement.perSecond : (100 * measurement.perSecond) / rate;
+    const actual = unit === 'count' ? measurement.perSecond : percentOfTarget(measurement, rate);
     verdicts.push({ name: 'throughput', unit, limit, actual, passed: actual >= limit });
   }
   for (const { kind, percentile, us } of latencies) {
