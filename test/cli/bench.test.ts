@@ -292,3 +292,8 @@ test('a relative throughput is neither rounded up nor above 100%', async () => {
   const percents = [1, 2, 4].map((operations) => judge({ ...result, operations }, 1, thresholds)[1]?.actual);
   assert.deepEqual(percents, [50, 100, 100]);
 });
+
+test('operations that never started are errors if others failed', async () => {
+  const errorCount = async (outcomes: (number | string)[]) => (await resultOf(outcomes, 7)).thresholds[0]?.actual;
+  assert.deepEqual([await errorCount([1, 'ERAFT_TIMEOUT']), await errorCount([1, 1])], [8, 0]);
+});

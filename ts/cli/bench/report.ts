@@ -5,7 +5,7 @@ import { PERCENTILES } from './histogram.js';
 import type { Measurement, TimelineSample } from './measure.js';
 import type { BenchPlan } from './plan.js';
 import type { ClusterDescription, ServerFigures } from './servers.js';
-import { failuresOf, type Verdict } from './thresholds.js';
+import { errorsOf, failuresOf, type Verdict } from './thresholds.js';
 
 /** A thread whose event loop is busier than this delays the operations and their responses. */
 const UTILIZATION_MAX = 0.85;
@@ -73,12 +73,12 @@ export function describeResources({ plan, utilization, servers }: BenchResult): 
   ];
 }
 
-export function describeErrors({ errors, warmup }: BenchResult): string[] {
+export function describeErrors(result: BenchResult): string[] {
   const describe = (label: string, counts: Measurement['errors']): string[] => {
     const parts = Object.entries(counts).map(([code, count]) => `${code} ${formatNumber(count)}`);
     return parts.length === 0 ? [] : [`${label}: ${parts.join(', ')}`];
   };
-  return [...describe('errors in the warm-up', warmup.errors), ...describe('errors', errors)];
+  return [...describe('errors in the warm-up', result.warmup.errors), ...describe('errors', errorsOf(result))];
 }
 
 /** Returns the reasons why a result may not represent the planned load. */

@@ -52,9 +52,18 @@ export function parseLatencyLimit(text: string, kinds: readonly string[]): Laten
   return { kind, percentile: `p${percent}`, us: Number(digits) * (UNIT_US[unit] ?? 0) };
 }
 
+/**
+ * Failing operations hold back others, so those that never started are errors too. Without failures, they only show
+ * that the rate exceeds the cluster's capacity, which a sweep provokes on purpose.
+ */
+export function errorsOf({ errors, notStarted }: Measurement): Measurement['errors'] {
+  return notStarted > 0 && Object.keys(errors).length > 0 ? { ...errors, NOT_STARTED: notStarted } : errors;
+}
+
 /** Includes the warm-up, whose failures are as real as later ones. */
-export function failuresOf({ operations, errors, warmup }: Measurement): Record<Amount['unit'], number> {
-  const count = sum([...Object.values(errors), ...Object.values(warmup.errors)]);
+export function failuresOf(measurement: Measurement): Record<Amount['unit'], number> {
+  const { operations, warmup } = measurement;
+  const count = sum([...Object.values(errorsOf(measurement)), ...Object.values(warmup.errors)]);
   return { count, percent: (100 * count) / Math.max(1, count + operations + warmup.operations) };
 }
 
