@@ -106,6 +106,12 @@ describe('eraft bench', { timeout: 600_000 }, () => {
     assert.deepEqual(await keysOf(), others);
   });
 
+  test('a run fails if its kept data was deleted by hand', async () => {
+    await bench('get --keep');
+    await kv.deleteRange({ prefix: 'eraft-bench/0' });
+    assert.deepEqual(Object.keys((await bench('get', EXIT.failure)).errors), ['KEY_MISSING']);
+  });
+
   test('--data-size writes that much data, also for a workload that does not read', async () => {
     const line = 'bench put --data-size 100KiB --value-size 996 --duration 1 --warmup 0 --rate 1 --keep';
     assert.equal((await eraft(line.split(' '), { env })).code, EXIT.ok);

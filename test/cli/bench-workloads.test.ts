@@ -188,3 +188,18 @@ test('a sweep ends after a step in which nothing succeeded, or which was interru
   });
   assert.equal(interrupted.length, 2);
 });
+
+test('a miss is an error only for a linearizable read of a key that was filled', async () => {
+  const store = { get: async () => undefined, put: async () => {} } as unknown as KeyValue;
+  const errorsOf = async (options: Partial<BenchPlan>): Promise<unknown[]> => {
+    const plan: BenchPlan = { ...PLAN, workload: 'ycsb-d', distribution: 'latest', keys: 1, fill: true, ...options };
+    const source = new OperationSource({ plan, thread: 0, prefixes: [Buffer.from('a/')] }, [store], new Recorder());
+    await source.send('insert', 0);
+    const read = () => source.send('get', 0).catch((error) => error.code);
+    return [...new Set(await Promise.all(Array.from({ length: 100 }, read)))].sort();
+  };
+  assert.deepEqual(await errorsOf({ distribution: 'uniform' }), ['KEY_MISSING']);
+  assert.deepEqual(await errorsOf({}), ['KEY_MISSING', undefined]);
+  assert.deepEqual(await errorsOf({ consistency: 'stale' }), [undefined]);
+  assert.deepEqual(await errorsOf({ fill: false }), [undefined]);
+});

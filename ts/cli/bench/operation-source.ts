@@ -115,16 +115,20 @@ export class OperationSource implements Operations {
     return (this.#keyBuffers[index % this.#keyBuffers.length] as KeyBuffer).encode(this.#keyNumber(index));
   }
 
-  readonly #countMiss = (found: unknown): void => {
-    if (found === undefined) this.#recorder.count('misses');
-  };
+  /** A miss fails the operation if the fill wrote the key. An insert may have failed, and a stale read may lag. */
+  #onMiss(index: number, consistency = this.#readOptions.consistency): void {
+    const { fill, keys } = this.#assignment.plan;
+    this.#recorder.count('misses');
+    if (fill && index < keys && consistency !== 'stale')
+      throw Object.assign(new Error('a key that was filled does not exist'), { code: 'KEY_MISSING' });
+  }
 
   #put(client: KeyValue, index: number): Promise<unknown> {
     return client.put(this.#key(index), this.#nextValue());
   }
 
   #get(client: KeyValue, index: number): Promise<unknown> {
-    return client.get(this.#key(index), this.#readOptions).then(this.#countMiss);
+    return client.get(this.#key(index), this.#readOptions).then((value) => value ?? this.#onMiss(index));
   }
 
   /** A failed insert counts as completed, as in YCSB. Otherwise no later key would ever be read. */
@@ -145,7 +149,7 @@ export class OperationSource implements Operations {
     let firstKey: Uint8Array | undefined;
     for await (const page of client.scan({ ...this.#readOptions, prefix, gte, limit }).pages())
       firstKey ??= page[0]?.key;
-    if (firstKey === undefined || Buffer.compare(firstKey, gte) !== 0) this.#recorder.count('misses');
+    if (firstKey === undefined || Buffer.compare(firstKey, gte) !== 0) this.#onMiss(index);
   }
 
   /** As in YCSB, the write is unconditional, so the two requests are not atomic. */
@@ -167,6 +171,6 @@ export class OperationSource implements Operations {
       for (const key of keys) transaction.put(key, this.#nextValue());
       return found;
     });
-    entries.forEach(this.#countMiss);
+    for (const [i, index] of indexes.entries()) if (entries[i] === undefined) this.#onMiss(index, 'linearizable');
   }
 }

@@ -85,7 +85,7 @@ export function describeErrors(result: BenchResult): string[] {
 export function describeCaveats(result: BenchResult): string[] {
   const { plan, misses, backlogMax, notStarted, utilization, interrupted, seconds, thresholds } = result;
   const missAdvice = plan.fill
-    ? 'Check for failed inserts, lagging replicas and other clients'
+    ? 'Check for failed inserts, lagging replicas and other clients. If kept keys were deleted, run eraft bench cleanup'
     : 'Run without --no-fill';
   const caveats = [
     misses > 0 && `${formatCount(misses, 'read')} found no key, which can make the result look too good. ${missAdvice}`,
