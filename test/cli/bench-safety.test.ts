@@ -112,6 +112,40 @@ describe('eraft bench', { timeout: 600_000 }, () => {
     assert.deepEqual(Object.keys((await bench('get', EXIT.failure)).errors), ['KEY_MISSING']);
   });
 
+  for (const [successor, keptCount] of [
+    ['a cleanup', 0],
+    ['another run', 100],
+  ] as const) {
+    test(`a paused run that lost its prefix to ${successor} stops, deletes nothing, and its keys stay removable`, async () => {
+      const paused = await startBench('put --keys 1 --rate 100 --duration 600');
+      try {
+        paused.process.kill('SIGSTOP');
+        await eventually(async () => assert.ok(!(await kv.has('eraft-bench/lock'))));
+        if (keptCount > 0) await bench('get --keep --key-size 5');
+        else assert.equal((await eraft(['bench', 'cleanup'], { env })).code, EXIT.ok);
+        const record = await kv.get('eraft-bench/dataset');
+        await kv.put('eraft-bench/notes', 'mine');
+        paused.process.kill('SIGCONT');
+        assert.equal(await paused.closed, EXIT.lockLost, paused.output);
+        assert.equal(await kv.get('eraft-bench/dataset'), record);
+        assert.equal((await keysOf()).filter((key) => /\/\d{5}$/.test(key)).length, keptCount);
+        await kv.put(FIRST_KEY, 'a late write of the paused run');
+        assert.equal((await eraft(['bench', 'cleanup'], { env })).code, EXIT.ok);
+        assert.deepEqual(await keysOf(), ['eraft-bench/notes']);
+      } finally {
+        paused.process.kill('SIGKILL');
+      }
+    });
+  }
+
+  test('a run that loses only its lock acquires it again, and cleans up', async () => {
+    const session = await startBench('put --keys 1 --rate 100 --duration 600');
+    await kv.delete('eraft-bench/lock');
+    await eventually(async () => assert.ok(await kv.has('eraft-bench/lock')));
+    session.process.kill('SIGINT');
+    assert.deepEqual([await session.closed, await keysOf()], [130, []]);
+  });
+
   test('--data-size writes that much data, also for a workload that does not read', async () => {
     const line = 'bench put --data-size 100KiB --value-size 996 --duration 1 --warmup 0 --rate 1 --keep';
     assert.equal((await eraft(line.split(' '), { env })).code, EXIT.ok);

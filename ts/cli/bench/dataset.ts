@@ -5,9 +5,14 @@
 // Why:     the record is written only after all its prefixes were found empty. It is written before the first key and
 //          deleted after the last, so it also describes the keys of a killed run. The cleanup deletes single keys that
 //          consist of a recorded prefix and a number of the recorded length, and never a range.
-// Assumes: no other client creates such keys while the record exists.
+//          A run whose record was replaced or deleted while it had lost the lock is *displaced*. It deletes nothing, and
+//          describes its keys in a separate record, for a later holder of the lock.
+// Assumes: no other client creates such keys while a record exists or a run is alive. Requests are not fenced, so a
+//          paused run still sends some after it resumes, until it has read the record.
 // Tested:  test/cli/bench-safety.test.ts
+import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
@@ -24,6 +29,8 @@ const LOCK_TTL_MS = 5_000;
 /** Long enough for the lock of a killed run to expire. */
 const LOCK_WAIT_MS = LOCK_TTL_MS + 1_500;
 const RELEASE_WAIT_MS = 1_000;
+const REACQUIRE_WAIT_MS = 1_000;
+const REACQUIRE_DELAY_MS = 100;
 const OTHER_PREFIX_ADVICE = 'choose an unused prefix with --prefix';
 
 const layoutOf = ({ workload, keys, keyBytes, valueBytes, compressibility, spread }: BenchPlan) => ({
@@ -37,6 +44,8 @@ const layoutOf = ({ workload, keys, keyBytes, valueBytes, compressibility, sprea
 
 interface DatasetRecord {
   readonly format: typeof FORMAT;
+  /** Identifies the run or cleanup that wrote the record last. */
+  readonly owner?: string;
   readonly layout: ReturnType<typeof layoutOf>;
   /** Prefixes may be binary, so in this file they are strings with one character for each byte. */
   readonly prefixes: readonly string[];
@@ -65,8 +74,13 @@ export class Dataset {
   readonly #client: Client;
   readonly #prefix: string;
   readonly #released = new AbortController();
+  readonly #displaced = new AbortController();
+  readonly #id = randomUUID();
+  /** The owners that the stored record can have unless another process changed it. `undefined` means no record. */
+  #expectedOwners = new Set<string | undefined>();
   #lock: Promise<Lock>;
   #record: DatasetRecord | undefined;
+  #displacedRecords: DatasetRecord[] = [];
 
   /** Starts to acquire the lock that keeps two runs from sharing a prefix. Call `open` next, and `release` last. */
   constructor(client: Client, prefix: string) {
@@ -77,7 +91,12 @@ export class Dataset {
 
   /** Whether the cluster may contain keys of a benchmark under this prefix. */
   get exists(): boolean {
-    return this.#record !== undefined;
+    return this.#record !== undefined || this.#displacedRecords.length > 0;
+  }
+
+  /** Aborts with ERAFT_LOCK_LOST if another process took the prefix. The run must then stop writing. */
+  get displaced(): AbortSignal {
+    return this.#displaced.signal;
   }
 
   get isFilled(): boolean {
@@ -88,11 +107,31 @@ export class Dataset {
     return this.#record?.prefixes.map(toBytes) ?? [];
   }
 
-  /** Waits for the lock, and reads the record of an earlier run. */
+  /** Waits for the lock, and reads the records of earlier runs. */
   async open(signal: AbortSignal): Promise<void> {
     await unlessAborted(this.#lock, signal).catch((error: unknown) => this.#explainLockError(error));
-    const value = await this.#client.get(this.#recordKey, { signal });
-    this.#record = value && this.#parseRecord(value);
+    this.#record = await this.#readRecord(signal);
+    this.#expectedOwners.add(this.#record?.owner);
+    const options = { prefix: this.#displacedKey(''), skipLocks: true, skipCollections: true, signal };
+    for await (const { key, value } of this.#client.scan(options)) {
+      const record = this.#parseRecord(value);
+      if (record && toBinary(key) === toBinary(this.#displacedKey(record.owner))) this.#displacedRecords.push(record);
+    }
+  }
+
+  /** Waits until a lost lock is held again. @throws ERAFT_LOCK_LOST if that takes too long, or the run is displaced. */
+  async confirmLock(signal: AbortSignal): Promise<void> {
+    await unlessAborted(unlessAborted(this.#lock, AbortSignal.timeout(LOCK_WAIT_MS)), signal).catch(() => {
+      signal.throwIfAborted();
+      this.displaced.throwIfAborted();
+      throw new EraftError('ERAFT_LOCK_LOST', 'the cluster is unavailable, or another run has taken the prefix');
+    });
+  }
+
+  /** Keeps the writes of a displaced run removable, without changing the record of the prefix's new owner. */
+  async recordDisplacedKeys(): Promise<void> {
+    if (this.#record?.owner !== this.#id) return;
+    await this.#client.put(this.#displacedKey(this.#id), JSON.stringify(this.#record));
   }
 
   /**
@@ -101,7 +140,8 @@ export class Dataset {
    * @throws UsageError if the user asked to keep those keys.
    */
   isObsoleteFor(plan: BenchPlan): boolean {
-    if (this.#record === undefined || isDeepStrictEqual(this.#record.layout, layoutOf(plan))) return false;
+    if (this.#record === undefined) return this.exists;
+    if (isDeepStrictEqual(this.#record.layout, layoutOf(plan))) return false;
     if (!this.#record.isKept) return true;
     throw new UsageError(
       `an earlier run kept different data under ${JSON.stringify(this.#prefix)}`,
@@ -126,11 +166,10 @@ export class Dataset {
   /** Deletes the keys, and then the record. After a failure, a later call deletes the rest. */
   async remove(signal: AbortSignal): Promise<void> {
     const record = this.#record;
-    if (record === undefined) return;
-    await unlessAborted(unlessAborted(this.#lock, AbortSignal.timeout(LOCK_WAIT_MS)), signal);
-    await this.#save({ ...record, isFilled: false, isKept: false }, signal);
-    for (const prefix of record.prefixes) await this.#deleteKeys(prefix, record.layout, signal);
-    await this.#client.delete(this.#recordKey, { signal });
+    if (record !== undefined) await this.#save({ ...record, isFilled: false, isKept: false }, signal);
+    for (const each of this.#displacedRecords) await this.#deleteRecorded(this.#displacedKey(each.owner), each, signal);
+    this.#displacedRecords = [];
+    if (record !== undefined) await this.#deleteRecorded(this.#recordKey, record, signal);
     this.#record = undefined;
   }
 
@@ -145,21 +184,56 @@ export class Dataset {
     return `${this.#prefix}dataset`;
   }
 
+  #displacedKey(owner = ''): string {
+    return `${this.#recordKey}-${owner}`;
+  }
+
   get #lockKey(): string {
     return `${this.#prefix}lock`;
   }
 
   /** An outage is a valid part of a load test, so a lock that is lost is acquired again. */
-  async #acquire(timeoutMs?: number): Promise<Lock> {
+  async #acquire(timeoutMs: number): Promise<Lock> {
     const { signal } = this.#released;
     const value = `process ${process.pid} on ${hostname()}`;
     const lock = await this.#client.lock(this.#lockKey, { ttlMs: LOCK_TTL_MS, value, timeoutMs, signal });
     lock.lost.addEventListener('abort', () => {
       if (signal.aborted) return;
-      this.#lock = this.#acquire();
-      this.#lock.catch(() => undefined); // `remove` reports the failure.
+      this.#lock = this.#reacquire();
+      this.#lock.catch(() => undefined); // `confirmLock` reports the failure.
     });
     return lock;
+  }
+
+  /** Another run may hold the lock for long, so the record is also checked between the attempts. */
+  async #reacquire(): Promise<Lock> {
+    const signal = AbortSignal.any([this.#released.signal, this.displaced]);
+    let lock: Lock | undefined;
+    for (;;) {
+      const isOwner = await this.#checkOwner(signal).catch(() => false);
+      if (isOwner && lock !== undefined) return lock;
+      if (signal.aborted) await lock?.release();
+      await sleep(isOwner ? 0 : REACQUIRE_DELAY_MS, undefined, { signal });
+      if (isOwner) lock = await this.#acquire(REACQUIRE_WAIT_MS).catch(() => undefined);
+    }
+  }
+
+  /** Returns whether the record is still this run's own. Otherwise the run is displaced. */
+  async #checkOwner(signal: AbortSignal): Promise<boolean> {
+    if (this.#expectedOwners.has((await this.#readRecord(signal))?.owner)) return true;
+    const lines = [
+      `the run lost the prefix ${JSON.stringify(this.#prefix)}, so it stopped and left its keys`,
+      '  why:  its lock expired during a pause or an outage, and another run or a cleanup changed its record',
+      `  do:   once no other run needs the data under this prefix, run ${cleanupCommand(this.#prefix)}`,
+    ];
+    this.#displaced.abort(new EraftError('ERAFT_LOCK_LOST', lines.join('\n')));
+    await this.recordDisplacedKeys(); // At once, because the run may be killed before it ends.
+    return false;
+  }
+
+  async #readRecord(signal: AbortSignal): Promise<DatasetRecord | undefined> {
+    const value = await this.#client.get(this.#recordKey, { signal });
+    return value && this.#parseRecord(value);
   }
 
   async #explainLockError(error: unknown): Promise<never> {
@@ -189,9 +263,11 @@ export class Dataset {
   }
 
   async #save(record: DatasetRecord, signal: AbortSignal): Promise<void> {
-    signal.throwIfAborted();
-    this.#record = record; // A put that fails may still have been applied.
-    await this.#client.put(this.#recordKey, JSON.stringify(record), { signal });
+    await this.confirmLock(signal);
+    this.#record = { ...record, owner: this.#id }; // A put that fails may still have been applied.
+    this.#expectedOwners.add(this.#id);
+    await this.#client.put(this.#recordKey, JSON.stringify(this.#record), { signal });
+    this.#expectedOwners = new Set([this.#id]);
   }
 
   async #listShards(signal: AbortSignal): Promise<readonly ShardInfo[]> {
@@ -215,6 +291,13 @@ export class Dataset {
     }
   }
 
+  async #deleteRecorded(recordKey: string, record: DatasetRecord, signal: AbortSignal): Promise<void> {
+    for (const prefix of record.prefixes) await this.#deleteKeys(prefix, record.layout, signal);
+    await this.confirmLock(signal);
+    if (recordKey === this.#recordKey) this.#expectedOwners.add(undefined);
+    await this.#client.delete(recordKey, { signal });
+  }
+
   async #deleteKeys(prefix: string, layout: DatasetRecord['layout'], signal: AbortSignal): Promise<void> {
     const { keys, keyBytes, ycsb } = layout;
     const last = ycsb ? '9'.repeat(keyBytes) : keyAt(keys - 1, keyBytes);
@@ -222,6 +305,7 @@ export class Dataset {
     const isDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);
     const scan = this.#client.scan({ ...range, keysOnly: true, skipLocks: true, skipCollections: true, signal });
     for await (const page of scan.pages()) {
+      await this.confirmLock(signal);
       const own = page.filter(({ key }) => key.length === prefix.length + keyBytes && key.every(isDigit));
       await unlessAborted(Promise.all(own.map(({ key }) => this.#client.delete(key))), signal);
       this.deletedCount += own.length;

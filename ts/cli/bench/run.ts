@@ -51,12 +51,24 @@ function withSession({ endpoints, connection, prefix }: Target, io: Io, action: 
     const dataset = new Dataset(client, prefix);
     try {
       await withStatusLine(io, () => `waiting for the lock of ${prefix}`, dataset.open(signal));
-      return await action({ client, dataset, signal, startPhase });
+      return await action({ client, dataset, signal: AbortSignal.any([signal, dataset.displaced]), startPhase });
     } finally {
       await dataset.release();
       await client.close({ timeoutMs: 1 });
     }
   });
+}
+
+/** Call this after the last write. A cleanup may already have deleted the first record of the displaced keys. */
+async function failIfDisplaced(dataset: Dataset): Promise<void> {
+  if (!dataset.displaced.aborted) return;
+  await dataset.recordDisplacedKeys();
+  throw dataset.displaced.reason;
+}
+
+async function keepKeys(dataset: Dataset, prefix: string, io: Io, signal: AbortSignal): Promise<void> {
+  await dataset.confirmLock(signal).catch(() => failIfDisplaced(dataset));
+  await write(io.stderr, `eraft: kept the keys. Delete them with ${cleanupCommand(prefix)}\n`);
 }
 
 /** Returns whether all keys were deleted. Otherwise it explains how to delete the rest. */
@@ -66,10 +78,8 @@ async function removeKeys(dataset: Dataset, prefix: string, io: Io, signal: Abor
     await withStatusLine(io, () => `cleaning up: ${progress()}`, dataset.remove(signal));
     return true;
   } catch (error) {
-    // Without an EraftError, the wait for the lock has timed out.
-    const cause = EraftError.is(error)
-      ? error.message
-      : 'the cluster is unavailable, or another run has taken the prefix';
+    await failIfDisplaced(dataset);
+    const cause = EraftError.is(error) ? error.message : String(error);
     const lines = [
       `eraft: the cleanup ${progress()}, but the rest of the benchmark's keys under ${JSON.stringify(prefix)} remain`,
       `  why:  ${signal.aborted ? 'it was interrupted' : cause}`,
@@ -161,7 +171,7 @@ export function runBench(job: BenchJob, io: Io): Promise<number> {
       code = await job.report(await generateLoad(job, session, io), signal.aborted);
     } finally {
       if (!plan.keep) isClean = await removeKeys(dataset, prefix, io, session.startPhase());
-      else if (dataset.exists) await notify(`kept the keys. Delete them with ${cleanupCommand(prefix)}`);
+      else if (dataset.exists) await keepKeys(dataset, prefix, io, session.startPhase());
     }
     return code === EXIT.ok && !isClean ? EXIT.failure : code;
   });
@@ -170,8 +180,10 @@ export function runBench(job: BenchJob, io: Io): Promise<number> {
 /** Deletes the keys that an earlier run kept or left behind. */
 export function runCleanup(target: Target, io: Io): Promise<number> {
   return withSession(target, io, async ({ dataset, signal }) => {
+    const hasRecord = dataset.exists;
     if (!(await removeKeys(dataset, target.prefix, io, signal))) return EXIT.failure;
-    await write(io.stdout, `deleted ${formatCount(dataset.deletedCount, 'key')}\n`);
+    const note = hasRecord ? '' : `: no record of a benchmark exists under ${JSON.stringify(target.prefix)}`;
+    await write(io.stdout, `deleted ${formatCount(dataset.deletedCount, 'key')}${note}\n`);
     return EXIT.ok;
   });
 }
