@@ -146,6 +146,12 @@ describe('eraft bench', { timeout: 600_000 }, () => {
     assert.deepEqual([await session.closed, await keysOf()], [130, []]);
   });
 
+  test('impossible options are refused, and a cleanup without a record names its prefix', async () => {
+    for (const line of ['txn --keys 2 --txn-keys 4', 'put --max-errors 200%']) await bench(line, EXIT.usage);
+    const { code, stdout } = await eraft(['bench', 'cleanup', '--prefix', 'typo/'], { env });
+    assert.deepEqual([code, stdout.includes('typo/')], [EXIT.ok, true]);
+  });
+
   test('--data-size writes that much data, also for a workload that does not read', async () => {
     const line = 'bench put --data-size 100KiB --value-size 996 --duration 1 --warmup 0 --rate 1 --keep';
     assert.equal((await eraft(line.split(' '), { env })).code, EXIT.ok);

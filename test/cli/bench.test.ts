@@ -13,7 +13,7 @@ import { summarizeLatency } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
 import { measure, measureSource } from '../../ts/cli/bench/measure.js';
 import { DISTRIBUTIONS } from '../../ts/cli/bench/plan.js';
-import { type BenchResult, describeCaveats, renderSweep } from '../../ts/cli/bench/report.js';
+import { type BenchResult, describeCaveats, renderSweep, sweepTable } from '../../ts/cli/bench/report.js';
 import { meanInterval } from '../../ts/cli/bench/statistics.js';
 import { mergeTally, Recorder, type Tally } from '../../ts/cli/bench/tally.js';
 import { judge, parseAmount, parseLatencyLimit } from '../../ts/cli/bench/thresholds.js';
@@ -296,4 +296,22 @@ test('a relative throughput is neither rounded up nor above 100%', async () => {
 test('operations that never started are errors if others failed', async () => {
   const errorCount = async (outcomes: (number | string)[]) => (await resultOf(outcomes, 7)).thresholds[0]?.actual;
   assert.deepEqual([await errorCount([1, 'ERAFT_TIMEOUT']), await errorCount([1, 1])], [8, 0]);
+});
+
+test('a latency threshold with too few samples for its percentile causes a warning', async () => {
+  const result = { ...(await resultOf(repeat(100, 1))), plan: { ...PLAN, rate: 100 } };
+  const warningCount = (limit: string): number => {
+    const thresholds = judge(result, 100, { ...NO_ERRORS, latencies: [parseLatencyLimit(limit, ['put'])] });
+    return describeCaveats({ ...result, thresholds }).length;
+  };
+  assert.deepEqual(['p99=1s', 'p99.99=1s'].map(warningCount), [0, 1]);
+});
+
+test('an interrupted step of a sweep is not shown as passed', async () => {
+  const result = await resultOf([1]);
+  const [heading = [], ...rows] = sweepTable([result, { ...result, interrupted: true }]);
+  assert.deepEqual(
+    rows.map((row) => row[heading.indexOf('thresholds')]),
+    ['passed', 'interrupted'],
+  );
 });

@@ -81,6 +81,17 @@ export function describeErrors(result: BenchResult): string[] {
   return [...describe('errors in the warm-up', result.warmup.errors), ...describe('errors', errorsOf(result))];
 }
 
+/** With too few samples, a percentile is only the slowest operation, and says little about the tail. */
+function describeSparsePercentiles({ kinds, thresholds }: BenchResult): string[] {
+  return Object.entries(kinds).flatMap(([kind, { operations }]) =>
+    PERCENTILES.flatMap((percent) => {
+      const [name, needed] = [`${kind} p${percent}`, Math.round(100 / (100 - percent))];
+      if (operations >= needed || !thresholds.some((verdict) => verdict.name === name)) return [];
+      return `the threshold for ${name} needs at least ${formatNumber(needed)} samples, but has ${formatNumber(operations)}. Raise --duration`;
+    }),
+  );
+}
+
 /** Returns the reasons why a result may not represent the planned load. */
 export function describeCaveats(result: BenchResult): string[] {
   const { plan, misses, backlogMax, notStarted, utilization, interrupted, seconds, thresholds } = result;
@@ -96,6 +107,7 @@ export function describeCaveats(result: BenchResult): string[] {
     plan.rate === 0 &&
       thresholds.some(({ unit }) => unit === 'microseconds') &&
       'a closed loop sends less during a stall, so its percentiles can look too good. Use --rate with --max-latency',
+    ...describeSparsePercentiles(result),
     interrupted && `interrupted after ${seconds.toFixed(1)} of ${plan.seconds} s`,
   ];
   return caveats.flatMap((text) => (text === false ? [] : `warning: ${text}`));
@@ -147,11 +159,12 @@ export const SWEEP_PERCENTILES = ['p50', 'p99', 'p99.9'];
 export function sweepTable(results: BenchResults): string[][] {
   const rows = results.flatMap((result) => {
     const { plan, perSecond, backlogMax, kinds, servers, thresholds } = result;
+    const outcome = result.interrupted ? 'interrupted' : 'passed';
     const totals = [
       plan.rate > 0 ? formatNumber(plan.rate) : 'closed loop',
       ...[perSecond, backlogMax, failuresOf(result).count].map((count) => formatNumber(count)),
       formatLatency(servers.cpuMicrosPerOperation),
-      thresholds.every(({ passed }) => passed) ? 'passed' : 'FAILED',
+      thresholds.every(({ passed }) => passed) ? outcome : 'FAILED',
     ];
     const [first = [], ...others] = Object.entries(kinds).map(([kind, { percentilesOfAllUs }]) => [
       kind,

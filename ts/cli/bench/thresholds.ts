@@ -37,6 +37,7 @@ export interface Verdict {
 export function parseAmount(flag: string, text: string): Amount {
   const [, digits, percent] = /^(\d+(?:\.\d+)?)(%?)$/.exec(text) ?? [];
   if (digits === undefined) throw invalidValue(flag, text, 'it must be a number or a percentage, such as 10 or 0.5%');
+  if (percent === '%' && Number(digits) > 100) throw invalidValue(flag, text, 'a percentage must be at most 100%');
   return { unit: percent === '%' ? 'percent' : 'count', value: Number(digits) };
 }
 

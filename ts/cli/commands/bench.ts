@@ -109,7 +109,7 @@ function keyCountFromOptions({ keys, dataSize }: BenchFlags, entryBytes: number)
   throw invalidValue('--data-size', dataSize, `it needs more than ${KEYS_MAX} keys`, 'raise --value-size');
 }
 
-function validateKeys({ workload, keys, keyBytes, threads, distribution }: BenchPlan): void {
+function validateKeys({ workload, keys, keyBytes, threads, distribution, txnKeys }: BenchPlan): void {
   // The number in a YCSB key is a 32-bit hash.
   const keyBytesMin = String(isYcsb(workload) ? 2 ** 32 - 1 : keys - 1).length;
   if (keyBytes < keyBytesMin) {
@@ -119,6 +119,13 @@ function validateKeys({ workload, keys, keyBytes, threads, distribution }: Bench
       isYcsb(workload) ? 'raise --key-size' : 'raise --key-size or lower --keys',
     );
   }
+  if (workload === 'txn' && txnKeys > keys)
+    throw invalidValue(
+      '--txn-keys',
+      txnKeys,
+      `it exceeds the number of keys, ${keys}`,
+      'raise --keys or lower --txn-keys',
+    );
   if (keys < threads && (workload === 'watch' || distribution === 'sequential'))
     throw invalidValue('--keys', keys, 'each thread needs its own keys', 'raise --keys or lower --threads');
 }
