@@ -17,7 +17,8 @@ const EXIT_BY_VERDICT: Record<Verdict, number> = { better: EXIT.ok, 'no change':
 
 /** The limits on the number of rounds with `--against`, unless the user chooses it. */
 const COMPARISON_ROUNDS = { min: 6, max: 20 };
-const TURN_SECONDS = 0.5;
+/** The machine's speed varies about as much between short turns as between long ones, so many short ones are best. */
+const TURN_SECONDS = 0.2;
 
 const SCENARIOS = readdirSync(new URL('scenarios', import.meta.url))
   .filter((file) => file.endsWith('.js'))
