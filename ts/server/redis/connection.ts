@@ -106,6 +106,7 @@ export class RedisConnection implements SessionConnection {
   #isPumpScheduled = false;
   /** True while the client, which has not authenticated, waits for the next event-loop turn. */
   #isYielding = false;
+  #hasRunRequest = false;
   readonly #mustWait: ReturnType<typeof fairShareThrottle>;
   /** The `onClose` callback of each `pause` that is in effect. */
   readonly #pauses = new Set<() => void>();
@@ -143,6 +144,14 @@ export class RedisConnection implements SessionConnection {
 
   get #isEnding(): boolean {
     return this.#state === 'ending' || this.#state === 'closed';
+  }
+
+  /**
+   * True if the time slice is used up. The first request of an unauthenticated client runs anyway: it may be an AUTH,
+   * and until that has run, the input behind it counts towards limits that close the connection.
+   */
+  get #isOutOfTime(): boolean {
+    return this.#timeSlicer.isExhausted && (this.#hasRunRequest || this.session.caller !== undefined);
   }
 
   /** Identifies whose memory this connection uses: that of its user, if the user has a fair share, or else its own. */
@@ -257,7 +266,7 @@ export class RedisConnection implements SessionConnection {
     try {
       while (this.#state === 'open') {
         if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
-        if (this.#reader.memoryBytes > 0 && this.#timeSlicer.isExhausted) return true;
+        if (this.#reader.memoryBytes > 0 && this.#isOutOfTime) return true;
         const isAuthenticated = this.session.caller !== undefined;
         // The previous request must run first, because it may be the AUTH that lifts the limits.
         if (!isAuthenticated && (this.#isYielding || this.#queued.length > 0)) return true;
@@ -292,7 +301,7 @@ export class RedisConnection implements SessionConnection {
   /** Starts queued commands in order, until one of them has to wait. */
   #startQueued(): void {
     // Concurrent reads must start together, so none may join those already in flight (see the SAFETY note).
-    if (this.#activeOrdering === 'read' || this.#timeSlicer.isExhausted) return;
+    if (this.#activeOrdering === 'read' || this.#isOutOfTime) return;
     if (this.#queued.length === 0 || this.#mustWait(this.session.caller?.fairShare)) return;
     let startedCount = 0;
     for (const parsed of this.#queued) {
@@ -338,6 +347,7 @@ export class RedisConnection implements SessionConnection {
   #run(parsed: ParsedCommand, ordering: OrderingClass | undefined): void {
     const running: RunningCommand = { reply: undefined, ordering, memoryBytes: parsed.memoryBytes };
     this.#replySlots.push(running);
+    this.#hasRunRequest = true;
     this.#stats.commands++;
     if (ordering !== undefined) {
       this.#activeOrdering = ordering;
