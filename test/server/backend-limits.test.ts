@@ -191,7 +191,7 @@ for (const backendKind of HTTP_BACKENDS) {
     test('authenticated HTTP and WebSocket connections count towards the same limit, and are not replaced', () =>
       withBackend(
         (request, response) => {
-          request.onAuthenticated?.();
+          request.isAuthenticated = true;
           RESPOND_OK(request, response);
         },
         async (backend) => {

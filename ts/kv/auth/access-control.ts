@@ -205,6 +205,13 @@ export class AccessControl {
     return new Caller(identity, connection, this.#audit, this.#revocableCallers);
   }
 
+  /** Returns true if the credentials are valid, or if none are required. Neither quotas nor the audit log are involved. */
+  accepts(protocol: ConnectionInfo['protocol'], credentials: Credentials | undefined): boolean {
+    if (credentials?.certificate === CERTIFICATE_NOT_REQUESTED) return false;
+    const identity = this.#policy(protocol, credentials);
+    return identity !== undefined && !EraftError.is(identity);
+  }
+
   /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */
   callerForNode(node: number): Caller {
     return new Caller(

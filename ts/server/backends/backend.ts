@@ -46,8 +46,11 @@ export interface BackendRequest {
   readonly query: string;
   /** The common name of the client's verified certificate, or `CERTIFICATE_NOT_REQUESTED`. */
   readonly certificate?: string | undefined;
-  /** Called if the credentials are valid. The backend then does not close the connection to admit another. */
-  onAuthenticated?(): void;
+  /**
+   * The handler sets this, before it returns, if the credentials are valid or none are required. That exempts the
+   * request from the limits on clients without a token. `ws` also exempts the later requests of its connection.
+   */
+  isAuthenticated?: boolean;
   /** Returns the header with this lower-case name, or an empty string if it is absent. */
   header(name: string): string;
   /**

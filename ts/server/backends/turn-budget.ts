@@ -2,20 +2,14 @@
 export const STEPS_PER_TURN = 128;
 
 /**
- * Limits the work that pipelined input causes in one event-loop turn, over all connections of an HTTP backend. One
- * socket read can deliver thousands of requests, and they need no token. A *step* is the parsing of at most one request.
+ * Limits the work that unauthenticated input causes in one event-loop turn, however many connections send it. A *step*
+ * is the handling of at most one request.
  */
 export class TurnBudget {
-  #turn = 0;
   #steps = 0;
   #isTurnEndScheduled = false;
-  #deferred: (() => void)[] = [];
-
-  /** A number that changes at the end of this turn. */
-  get turn(): number {
-    this.#scheduleTurnEnd();
-    return this.#turn;
-  }
+  /** Not empty only if this turn has no steps left, so `tryStep` cannot overtake the queue. */
+  readonly #queue: (() => boolean)[] = [];
 
   /** Counts one step. Returns false if this turn has none left. */
   tryStep(): boolean {
@@ -23,20 +17,22 @@ export class TurnBudget {
     return ++this.#steps <= STEPS_PER_TURN;
   }
 
-  /** Runs `work` at the end of this turn, after the other connections were served. */
-  defer(work: () => void): void {
+  /** Runs `step` in a later turn, in FIFO order. It is not counted if it returns false, for a closed connection. */
+  enqueue(step: () => boolean): void {
     this.#scheduleTurnEnd();
-    this.#deferred.push(work);
+    this.#queue.push(step);
   }
 
   #scheduleTurnEnd(): void {
     if (this.#isTurnEndScheduled) return;
     this.#isTurnEndScheduled = true;
-    setImmediate(() => {
-      this.#isTurnEndScheduled = false;
-      this.#turn += 1;
-      this.#steps = 0;
-      for (const work of this.#deferred.splice(0)) work();
-    });
+    setImmediate(() => this.#beginTurn());
+  }
+
+  #beginTurn(): void {
+    this.#isTurnEndScheduled = false;
+    this.#steps = 0;
+    if (this.#queue.length > 0) this.#scheduleTurnEnd();
+    while (this.#queue.length > 0 && this.#steps < STEPS_PER_TURN) if (this.#queue.shift()?.()) this.#steps += 1;
   }
 }

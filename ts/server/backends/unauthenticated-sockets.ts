@@ -11,7 +11,7 @@ export const BACKLOGGED_SOCKETS_MAX = 256;
 export class UnauthenticatedSockets {
   /** Both sets are ordered from oldest to newest. */
   readonly #all = new Set<Socket>();
-  /** The sockets that have sent input faster than it was parsed. */
+  /** The sockets that have had a request without valid credentials, and whose further input is waiting. */
   readonly #backlogged = new Set<Socket>();
 
   add(socket: Socket): void {
@@ -24,8 +24,9 @@ export class UnauthenticatedSockets {
     if (this.#all.delete(socket)) this.#backlogged.delete(socket);
   }
 
-  onBacklog(socket: Socket): void {
-    if (this.#all.has(socket) && this.#backlogged.add(socket).size > BACKLOGGED_SOCKETS_MAX)
+  setBacklogged(socket: Socket, isBacklogged: boolean): void {
+    if (!isBacklogged) this.#backlogged.delete(socket);
+    else if (this.#all.has(socket) && this.#backlogged.add(socket).size > BACKLOGGED_SOCKETS_MAX)
       this.#closeFirst(this.#backlogged);
   }
 

@@ -12,6 +12,7 @@ export class UwsBackendRequest implements BackendRequest {
   readonly path: string;
   readonly query: string;
   certificate: string | undefined;
+  isAuthenticated = false;
   /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
   readonly hasConflictingLengths: boolean;
   readonly #headers = new Map<string, string>();
@@ -34,7 +35,6 @@ export class UwsBackendRequest implements BackendRequest {
     this.#nativeResponse = native;
     this.#response = response;
     this.#bodyCollector = bodyCollector;
-    response.hasUnreadChunks = this.#headers.has('transfer-encoding');
   }
 
   /** The client's IP address, or '' after a disconnect. */
@@ -52,9 +52,7 @@ export class UwsBackendRequest implements BackendRequest {
       this.#nativeResponse.onData((chunk, isLast) => {
         // Copy the chunk, because it is valid only during this callback.
         body.append(new Uint8Array(chunk.slice(0)));
-        if (!isLast) return;
-        this.#response.hasUnreadChunks = false;
-        body.end();
+        if (isLast) body.end();
       });
     });
   }
@@ -82,7 +80,7 @@ export class UwsBackendResponse implements BackendResponse {
   closesIfUnavailable = false;
   /**
    * If set, the response closes the connection. The library would otherwise parse and discard the rest of a chunked
-   * request body, which needs no token, may never end, and cannot be paused.
+   * request body, which may never end, and cannot be paused.
    */
   hasUnreadChunks = false;
   readonly #native: UwsResponse;
@@ -121,13 +119,15 @@ export class UwsBackendResponse implements BackendResponse {
     return this.aborted || this.#isHandlerDone;
   }
 
-  /** Keeps the response that is passed to `send` until the returned function is called. */
-  deferSend(): () => void {
+  /** Keeps the response that is passed to `send` until the returned function is called, which returns false after an abort. */
+  deferSend(): () => boolean {
     const sends: Parameters<BackendResponse['send']>[] = [];
     this.#deferredSends = sends;
     return () => {
       this.#deferredSends = undefined;
-      if (sends[0] !== undefined && !this.aborted) this.#sendNow(...sends[0]);
+      if (this.aborted) return false;
+      if (sends[0] !== undefined) this.#sendNow(...sends[0]);
+      return true;
     };
   }
 

@@ -11,7 +11,7 @@
 // - With TLS, sending from a message's callback can discard input, so `TlsSendScheduler` postpones it.
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
-// - All pipelined requests of a read are delivered at once, so beyond the `TurnBudget`, responses are deferred.
+// - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
 import { type AddressInfo, createServer } from 'node:net';
 import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
 import type { ServerLimits } from '../limits.js';
@@ -125,23 +125,31 @@ export class UwsBackend implements HttpBackend {
 
   #onRequest(nativeResponse: UwsResponse, nativeRequest: UwsRequest): void {
     const isHead = nativeRequest.getCaseSensitiveMethod() === 'HEAD';
-    const response = this.#createResponse(nativeResponse, isHead);
+    const response = new UwsBackendResponse(nativeResponse, isHead, this.#limits.httpIdleMs);
     const request = new UwsBackendRequest(nativeRequest, nativeResponse, response, this.#bodyCollector);
     request.certificate = this.#certificate;
     response.closesIfUnavailable = request.certificate !== undefined;
-    if (request.hasConflictingLengths)
+    if (request.hasConflictingLengths) {
+      this.#limitUnauthenticated(response);
       response.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
-    else this.#handlers.onRequest(request, response);
+      return;
+    }
+    this.#handlers.onRequest(request, response);
+    if (request.isAuthenticated) return;
+    // The HTTP API responds in a microtask at the earliest, so this is not too late.
+    response.hasUnreadChunks = request.header('transfer-encoding') !== '';
+    this.#limitUnauthenticated(response);
   }
 
   /**
    * The library cannot stop in the middle of a read, but it closes a connection whose next request arrives before the
    * response. Deferring the response therefore ends a long pipeline, and only delays a client that does not pipeline.
    */
-  #createResponse(nativeResponse: UwsResponse, isHeadRequest: boolean): UwsBackendResponse {
-    const response = new UwsBackendResponse(nativeResponse, isHeadRequest, this.#limits.httpIdleMs);
-    if (!this.#budget.tryStep()) this.#budget.defer(response.deferSend());
-    return response;
+  #limitUnauthenticated(response: UwsBackendResponse): void {
+    if (this.#budget.tryStep()) return;
+    // The library would go on parsing chunks while the response waits.
+    if (response.hasUnreadChunks) response.destroy();
+    else this.#budget.enqueue(response.deferSend());
   }
 
   get #certificate(): string | undefined {
@@ -221,7 +229,8 @@ export class UwsBackend implements HttpBackend {
       header: (name) => request.getHeader(name),
     });
     if (rejection !== undefined) {
-      const refusal = this.#createResponse(response, /* isHeadRequest */ false);
+      const refusal = new UwsBackendResponse(response, /* isHeadRequest */ false, this.#limits.httpIdleMs);
+      this.#limitUnauthenticated(refusal);
       refusal.send(rejection.status, { 'Content-Type': 'text/plain', Connection: 'close' }, rejection.body);
       return;
     }

@@ -12,7 +12,7 @@ export class WsBackendRequest implements BackendRequest {
   readonly query: string;
   /** The common name of the client's verified TLS certificate. */
   readonly certificate: string | undefined;
-  onAuthenticated?: () => void;
+  isAuthenticated = false;
   readonly #request: IncomingMessage;
   readonly #bodyCollector: BodyCollector;
 

@@ -1,15 +1,17 @@
-// Passes a socket's input to the parser of node:http in small steps. Left to itself, node:http parses up to 2 MiB of
-// each socket in one event-loop turn, and starts every request in it.
+// Passes a socket's input to the parser of node:http in small steps, until the connection has authenticated. Left to
+// itself, node:http parses up to 2 MiB of each socket in one event-loop turn, and starts every request in it.
 //
-// SAFETY: a client cannot make the node do unbounded work, or hold unbounded memory, by sending ahead.
-// Claim:   in each turn, a connection gets one step, as a client that does not pipeline would. All further steps come
-//          from one `TurnBudget`. It gets none while it has PIPELINED_REQUESTS_MAX unfinished responses.
+// SAFETY: clients without a token cannot make the node do unbounded work in one turn, or starve a user.
+// Claim:   every step of an unauthenticated connection comes from one of two `TurnBudget`s, and it gets none while it
+//          has PIPELINED_REQUESTS_MAX unfinished responses. An authenticated connection never waits. A user's first
+//          request waits only for the first requests of other connections.
 // Why:     a step ends with the headers of a request, or after STEP_BYTES. Only a body of known length is passed in
 //          larger steps, because its cost does not depend on its content. While input waits, the socket is paused.
 // Tested:  test/server/hostile-clients.test.ts
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { KiB } from '../../base/limits.js';
+import { HEADER_BYTES_MAX } from '../limits.js';
 import type { TurnBudget } from './turn-budget.js';
 
 export const PIPELINED_REQUESTS_MAX = 32;
@@ -17,35 +19,50 @@ const STEP_BYTES = KiB;
 const END_OF_HEADERS = Buffer.from('\r\n\r\n');
 const EMPTY = Buffer.alloc(0);
 
+/** A `new` connection has not sent a request yet. An `anonymous` one has sent only requests without valid credentials. */
+type Client = 'new' | 'anonymous' | 'authenticated';
+type Budgets = Readonly<Record<Exclude<Client, 'authenticated'>, TurnBudget>>;
+
 export class PacedInput {
   readonly #socket: Socket;
-  readonly #budget: TurnBudget;
-  readonly #onBacklog: () => void;
+  readonly #budgets: Budgets;
+  readonly #setBacklogged: (isBacklogged: boolean) => void;
   /** The 'data' listeners of node:http. */
   readonly #parsers: ((bytes: Buffer) => void)[];
-  #state: 'reading' | 'awaiting-turn' | 'awaiting-response' | 'detached' = 'reading';
+  /** The 'end' listeners of node:http. */
+  readonly #endListeners: (() => void)[];
+  #client: Client = 'new';
+  /** `granted` means that the budget has already counted the next step. */
+  #state: 'reading' | 'granted' | 'awaiting-turn' | 'awaiting-response' | 'stopped' = 'reading';
   /** The rest of the chunk that is being parsed. */
   #unparsed: Buffer = EMPTY;
-  #lastStepTurn = -1;
+  #parsedBytes = 0;
   #unfinishedResponses = 0;
   /** A lower bound on the bytes that remain of a body with a Content-Length. */
   #bodyBytes = 0;
 
   /**
    * @param socket - A socket that node:http has just received.
-   * @param onBacklog - Called whenever input has to wait.
+   * @param setBacklogged - Told whether input of an anonymous connection is waiting.
    */
-  constructor(socket: Socket, budget: TurnBudget, onBacklog: () => void) {
-    this.#onBacklog = onBacklog;
+  constructor(socket: Socket, budgets: Budgets, setBacklogged: (isBacklogged: boolean) => void) {
     this.#socket = socket;
-    this.#budget = budget;
+    this.#budgets = budgets;
+    this.#setBacklogged = setBacklogged;
+    this.#endListeners = socket.listeners('end') as (() => void)[];
+    socket.removeAllListeners('end').on('end', this.#onEnd);
     this.#parsers = socket.listeners('data') as ((bytes: Buffer) => void)[];
     socket.removeAllListeners('data').on('data', this.#onData);
     // Node.js stops reading the socket natively when a listener is added. Deno has to be told.
     if ('deno' in process.versions) (socket as { parser?: { unconsume?(): void } }).parser?.unconsume?.();
   }
 
-  onRequest(request: IncomingMessage): void {
+  get isAuthenticated(): boolean {
+    return this.#client === 'authenticated';
+  }
+
+  onRequest(request: IncomingMessage, isAuthenticated: boolean): void {
+    this.#client = isAuthenticated ? 'authenticated' : 'anonymous';
     this.#unfinishedResponses += 1;
     // The current step may include the start of the body.
     this.#bodyBytes = Math.max(0, Number(request.headers['content-length'] ?? 0) - STEP_BYTES);
@@ -53,13 +70,18 @@ export class PacedInput {
 
   onResponseFinished(): void {
     this.#unfinishedResponses -= 1;
-    if (this.#state === 'awaiting-response') this.#resume();
+    if (this.#state === 'awaiting-response') this.#resume('reading');
+  }
+
+  /** Parses no further input. */
+  stop(): void {
+    this.#state = 'stopped';
   }
 
   /** Leaves the socket to another protocol. Returns the input that was read but not parsed. */
   detach(): Buffer {
-    this.#state = 'detached';
-    this.#socket.off('data', this.#onData);
+    this.stop();
+    this.#socket.off('data', this.#onData).off('end', this.#onEnd);
     const unparsed = this.#unparsed;
     this.#unparsed = EMPTY;
     return unparsed;
@@ -70,27 +92,42 @@ export class PacedInput {
     this.#unparsed = chunk;
     // node:http also pauses the socket, and then resumes it itself. It must get no input in between.
     while (this.#unparsed.length > 0 && !socket.destroyed && !socket.isPaused() && this.#tryBeginStep()) this.#step();
-    if (this.#unparsed.length === 0 || socket.destroyed) return;
-    socket.pause().unshift(this.#unparsed);
+    if (socket.destroyed) return;
+    if (this.#unparsed.length > 0) socket.pause().unshift(this.#unparsed);
     this.#unparsed = EMPTY;
-    this.#onBacklog();
+    if (this.#client === 'anonymous') this.#setBacklogged(socket.readableLength > 0);
+  };
+
+  /**
+   * node:http drops the unsent responses when the input ends. Input that has waited is followed by its end at once, so
+   * the responses that are ready by the end of the turn are sent first.
+   */
+  readonly #onEnd = (): void => {
+    const socket = this.#socket;
+    setImmediate(() => {
+      if (socket.destroyed) return;
+      if (socket.writable && socket.writableLength > 0) socket.write(EMPTY, this.#onEnd);
+      else for (const listener of this.#endListeners) listener.call(socket);
+    });
   };
 
   /** If the connection has to wait, arranges for it to be resumed, and returns false. */
   #tryBeginStep(): boolean {
+    if (this.#state === 'granted') {
+      this.#state = 'reading';
+      return true;
+    }
     if (this.#state !== 'reading') return false;
+    if (this.#client === 'authenticated') return true;
     if (this.#unfinishedResponses >= PIPELINED_REQUESTS_MAX) {
       this.#state = 'awaiting-response';
       return false;
     }
-    const { turn } = this.#budget;
-    if (turn === this.#lastStepTurn && !this.#budget.tryStep()) {
-      this.#state = 'awaiting-turn';
-      this.#budget.defer(() => this.#resume());
-      return false;
-    }
-    this.#lastStepTurn = turn;
-    return true;
+    const budget = this.#budgets[this.#client];
+    if (budget.tryStep()) return true;
+    this.#state = 'awaiting-turn';
+    budget.enqueue(() => this.#resume('granted'));
+    return false;
   }
 
   #step(): void {
@@ -99,17 +136,22 @@ export class PacedInput {
     this.#bodyBytes = Math.max(0, this.#bodyBytes - length);
     this.#unparsed = length < input.length ? input.subarray(length) : EMPTY;
     for (const parse of this.#parsers) parse(length < input.length ? input.subarray(0, length) : input);
+    this.#parsedBytes += length;
+    // Blank lines, and requests that node:http answers itself, never reach `onRequest`.
+    if (this.#client === 'new' && this.#parsedBytes > 2 * HEADER_BYTES_MAX) this.#client = 'anonymous';
   }
 
   #stepLength(input: Buffer): number {
+    if (this.isAuthenticated) return input.length;
     if (this.#bodyBytes > 0) return Math.min(this.#bodyBytes, input.length);
     const window = input.length > STEP_BYTES ? input.subarray(0, STEP_BYTES) : input;
     const end = window.indexOf(END_OF_HEADERS);
     return end < 0 ? window.length : end + END_OF_HEADERS.length;
   }
 
-  #resume(): void {
-    this.#state = 'reading';
-    this.#socket.resume();
+  /** Returns false if the socket has closed. */
+  #resume(state: 'reading' | 'granted'): boolean {
+    this.#state = state;
+    return !this.#socket.resume().destroyed;
   }
 }

@@ -79,7 +79,7 @@ export class WsBackend implements HttpBackend {
   readonly #connections = new Set<WsConnection>();
   readonly #httpConnections = new WeakMap<Socket, HttpConnection>();
   readonly #unauthenticated = new UnauthenticatedSockets();
-  readonly #budget = new TurnBudget();
+  readonly #budgets = { new: new TurnBudget(), anonymous: new TurnBudget() };
   readonly #livenessTimer: NodeJS.Timeout;
   #socketCount = 0;
   /** The sockets that another backend has open on this port. */
@@ -197,7 +197,9 @@ export class WsBackend implements HttpBackend {
   #serveHttp(socket: Socket): void {
     this.#http.emit('connection', socket);
     const connection: HttpConnection = {
-      input: new PacedInput(socket, this.#budget, () => this.#unauthenticated.onBacklog(socket)),
+      input: new PacedInput(socket, this.#budgets, (isBacklogged) =>
+        this.#unauthenticated.setBacklogged(socket, isBacklogged),
+      ),
       pendingResponses: new Set(),
       certificate: authenticatedClientName(socket),
     };
@@ -218,10 +220,15 @@ export class WsBackend implements HttpBackend {
       input.onResponseFinished();
     });
     pendingResponses.add(response);
-    input.onRequest(request);
     const backendRequest = new WsBackendRequest(request, this.#bodyCollector, certificate);
-    backendRequest.onAuthenticated = () => this.#unauthenticated.delete(socket);
+    backendRequest.isAuthenticated = input.isAuthenticated;
     this.#handlers.onRequest(backendRequest, response);
+    input.onRequest(request, backendRequest.isAuthenticated);
+    if (backendRequest.isAuthenticated) this.#unauthenticated.delete(socket);
+    else if (hasUnreadChunks(request)) {
+      nativeResponse.shouldKeepAlive = false;
+      input.stop();
+    }
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
@@ -255,6 +262,11 @@ export class WsBackend implements HttpBackend {
   #checkLiveness(): void {
     for (const connection of this.#connections) connection.checkLiveness();
   }
+}
+
+/** node:http would parse and discard the chunks of a body that the handler does not read, and they may never end. */
+function hasUnreadChunks(request: IncomingMessage): boolean {
+  return 'transfer-encoding' in request.headers && request.listenerCount('data') === 0;
 }
 
 function formatRejection({ status, body }: { readonly status: number; readonly body: string }): string {

@@ -131,6 +131,13 @@ export class HttpApi {
     const hasTraceSubscribers = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
     const responded = hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response);
     void responded.finally(() => this.stats.inFlight.add(-1));
+    // A user may also send a request that is answered without authentication, such as a health check.
+    request.isAuthenticated ||= this.#hasValidCredentials(request);
+  }
+
+  #hasValidCredentials(request: BackendRequest): boolean {
+    const credentials = parseCredentials(request.header('authorization'), request.certificate);
+    return this.#attached?.access.accepts('http', credentials) ?? false;
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
@@ -222,7 +229,7 @@ export class HttpApi {
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
     const caller = access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked });
     if (EraftError.is(caller)) throw caller;
-    request.onAuthenticated?.();
+    request.isAuthenticated = true;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, concurrency } = route;
