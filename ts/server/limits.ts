@@ -37,7 +37,8 @@ export interface ServerLimits {
   readonly bytesInFlightTotalMax: number;
   /**
    * The limit on the response bytes that clients have not yet read, over all connections. At the limit, the server
-   * postpones large responses until clients have read more. Default: 64 MiB.
+   * postpones large responses until clients have read more. HTTP clients without a token have a separate limit of the
+   * same size, at which the oldest of their responses is aborted. Default: 64 MiB.
    */
   readonly unreadBytesTotalMax: number;
   /** The server pauses a connection while its unread responses exceed this size. Default: 4 MiB. */

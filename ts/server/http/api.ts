@@ -18,6 +18,7 @@ import type { ResponseMemory } from '../flow-control.js';
 import { DrainCounter } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
 import type { NodeView, ServedService } from '../node-interface.js';
+import { AnonymousResponses } from './anonymous-responses.js';
 import { audited } from './audit.js';
 import { getCollection } from './collection.js';
 import { ConsoleFiles } from './console-files.js';
@@ -93,6 +94,7 @@ export class HttpApi {
   readonly stats: HttpStats = { requests: 0, inFlight: new DrainCounter(), rejected: 0 };
   readonly #limits: ServerLimits;
   readonly #responseMemory: ResponseMemory;
+  readonly #anonymousResponses: AnonymousResponses;
   readonly #logger: Logger;
   readonly #isLoopbackOnly: boolean;
   readonly #clock: Clock;
@@ -113,6 +115,7 @@ export class HttpApi {
   ) {
     this.#limits = limits;
     this.#responseMemory = responseMemory;
+    this.#anonymousResponses = new AnonymousResponses(limits.unreadBytesTotalMax);
     this.#logger = logger;
     this.#isLoopbackOnly = isLoopbackOnly;
     this.#clock = clock;
@@ -192,13 +195,14 @@ export class HttpApi {
       const closeHeader = this.closing.aborted ? { Connection: 'close' } : {};
       response.send(result.status, { ...result.headers, ...closeHeader }, result.body);
       // Until the client has read the body, it counts against the memory limit for responses. If that limit is reached,
-      // the callback disconnects a stalled client. All clients share one copy of each console file, and counting those
-      // would let clients without a token exhaust the limit.
-      if (!this.#consoleFiles.has(request.path))
+      // the callback disconnects a stalled client.
+      if (request.isAuthenticated)
         this.#responseMemory.setUnreadBytes(response, result.body.length, () => response.destroy());
+      else this.#anonymousResponses.add(response, result.body.length);
     }
     await response.finished();
     this.#responseMemory.release(response);
+    this.#anonymousResponses.delete(response);
     return statusCode;
   }
 
