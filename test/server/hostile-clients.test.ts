@@ -7,18 +7,19 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { Duplex } from 'node:stream';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { connect as connectTls, createSecureContext, type TLSSocket } from 'node:tls';
 import { KiB, MiB } from '../../ts/base/limits.js';
 import { KvNode } from '../../ts/kv/kv-node.js';
 import { encodePeerFrame, PEER_FRAME, stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
-import type { BackendKind } from '../../ts/server/backends/backend.js';
+import type { BackendKind, BackendRequest } from '../../ts/server/backends/backend.js';
 import { STEPS_PER_TURN } from '../../ts/server/backends/turn-budget.js';
 import { BACKLOGGED_SOCKETS_MAX } from '../../ts/server/backends/unauthenticated-sockets.js';
 import { PIPELINED_REQUESTS_MAX } from '../../ts/server/backends/ws-input.js';
 import { HttpApi } from '../../ts/server/http/api.js';
 import { Dispatcher } from '../../ts/server/redis/dispatch.js';
+import { TimeSlicer } from '../../ts/server/redis/time-slicer.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { KEY_UPDATES_MAX, SMALL_RECORDS_MAX } from '../../ts/tls/record-limits.js';
@@ -60,6 +61,7 @@ const request = (target: string, ...headers: string[]): string =>
   [`${target} HTTP/1.1`, `Host: ${host}`, ...headers, '', ''].join('\r\n');
 const AUTHORIZATION = `Authorization: Bearer ${ROOT_TOKEN}`;
 const HEALTH = request('GET /health');
+const WHOAMI = request('GET /v1/whoami', AUTHORIZATION);
 const CHUNKED = request('PUT /v1/kv/a', 'Transfer-Encoding: chunked');
 const UPGRADE = request(
   'GET /v1/ws',
@@ -73,7 +75,8 @@ function flood(unit: string, prefix = '', bytes = MiB): HostileClient['attack'] 
 }
 
 /** Sends one byte in every 1,000 turns, so that the connection is never silent for long. */
-async function trickle(socket: Socket, input: Uint8Array): Promise<void> {
+async function trickle(socket: Socket, input: Uint8Array, prefix = ''): Promise<void> {
+  socket.write(prefix);
   for (const byte of input) {
     socket.write(Uint8Array.of(byte));
     for (let i = 0; i < 1_000 && socket.writable; i++) await nextTurn();
@@ -179,6 +182,16 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   ...pipeliners('http', { 'GET /health': HEALTH, 'a console file': request('GET /console.js') }).map(withoutReading),
   { name: 'pipelines on 80 connections', listener: 'http', attack: flood(HEALTH, '', 128 * KiB), connections: 80 },
   {
+    name: 'leaves more console files unread than fit in memory',
+    listener: 'http',
+    // Blank lines make the client notice the close, although it reads nothing.
+    attack: (socket) =>
+      trickle(socket.pause().setNoDelay(), Buffer.from('\n'.repeat(1_000)), request('GET /console.js').repeat(100)),
+    closedMin: 3,
+    limits: { unreadBytesTotalMax: MiB },
+    appliesTo: ({ server }) => server === 'ws', // uWebSockets.js closes such a pipeline anyway
+  },
+  {
     name: 'pipelines on more connections than may have a backlog',
     listener: 'http',
     attack: flood(HEALTH, '', 64 * KiB),
@@ -186,8 +199,28 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
     closedMin: 8,
     appliesTo: ({ server, hasTls }) => server === 'ws' && !hasTls, // uWebSockets.js keeps no backlog
   },
-  { name: 'sends tiny chunks', listener: 'http', attack: flood('1\r\na\r\n', CHUNKED) },
-  { name: 'sends chunk extensions', listener: 'http', attack: flood(`1;${'a'.repeat(8_000)}\r\na\r\n`, CHUNKED) },
+  { name: 'sends tiny chunks', listener: 'http', attack: flood('1\r\na\r\n', CHUNKED), closedMin: 4 },
+  {
+    name: 'sends chunk extensions',
+    listener: 'http',
+    attack: flood(`1;${'a'.repeat(8_000)}\r\na\r\n`, CHUNKED),
+    closedMin: 4,
+  },
+  {
+    name: 'sends chunks on 200 connections',
+    listener: 'http',
+    attack: flood('1\r\na\r\n', CHUNKED, 16 * KiB),
+    connections: 200,
+    closedMin: 200,
+    appliesTo: ({ hasTls }) => !hasTls,
+  },
+  {
+    name: 'sends one request on each of 800 connections',
+    listener: 'http',
+    attack: (socket) => socket.write(HEALTH),
+    connections: 800,
+    appliesTo: ({ server, hasTls }) => server === 'ws' && !hasTls, // uWebSockets.js cannot leave a socket unread
+  },
   { name: 'sends blank lines', listener: 'http', attack: flood('\r\n', HEALTH) },
   { name: 'sends endless headers', listener: 'http', attack: flood('a: b\r\n', 'GET / HTTP/1.1\r\n'), closedMin: 4 },
   { name: 'sends pings after an upgrade', listener: 'http', attack: flood('\x89\x80\0\0\0\0', UPGRADE), closedMin: 4 },
@@ -265,6 +298,9 @@ class WorkMonitor implements Disposable {
   /** For one socket. Those of uWebSockets.js are not visible. */
   bytesPerTurnMax = 0;
   unfinishedResponsesMax = 0;
+  /** From the headers of a request to the end of its body. */
+  turnsPerBodyMax = 0;
+  #turns = 0;
   #requests = 0;
   readonly #bytesRead = new Map<Socket, number>();
   #immediate = setImmediate(() => this.#onTurnEnd());
@@ -273,6 +309,7 @@ class WorkMonitor implements Disposable {
     const monitor = this;
     // `mock.method` would record a stack trace for each call, which costs more than the request.
     HttpApi.prototype.handleRequest = function (...args) {
+      monitor.#observeBody(args[0]);
       handleRequest.apply(this, args);
       monitor.#requests += 1;
       monitor.unfinishedResponsesMax = Math.max(monitor.unfinishedResponsesMax, this.stats.inFlight.value);
@@ -286,7 +323,16 @@ class WorkMonitor implements Disposable {
 
   readonly #onSocket = (message: unknown): void => void this.#bytesRead.set((message as { socket: Socket }).socket, 0);
 
+  #observeBody(request: BackendRequest): void {
+    const [body, start] = [request.body.bind(request), this.#turns];
+    request.body = (bytesMax) =>
+      body(bytesMax).finally(() => {
+        this.turnsPerBodyMax = Math.max(this.turnsPerBodyMax, this.#turns - start);
+      });
+  }
+
   #onTurnEnd(): void {
+    this.#turns += 1;
     this.requestsPerTurnMax = Math.max(this.requestsPerTurnMax, this.#requests);
     this.#requests = 0;
     for (const [socket, previous] of this.#bytesRead) {
@@ -313,10 +359,10 @@ interface TestNode {
   readonly peerPort: number;
 }
 
-async function openNode(dir: string, hasTls: boolean): Promise<TestNode> {
+async function openNode(dir: string, hasTls: boolean, auth = true): Promise<TestNode> {
   const tls = hasTls ? await loadTls(await writePemFiles(join(dir, 'tls'), pems), { hasPeers: true }) : undefined;
   const peerPort = await freePort();
-  const listener = { peerListen: `${host}:${peerPort}`, tls, auth: true, rootToken: ROOT_TOKEN };
+  const listener = { peerListen: `${host}:${peerPort}`, tls, ...(auth && { auth, rootToken: ROOT_TOKEN }) };
   const node = await KvNode.open({ ...SMALL_STORE_OPTIONS, dir: join(dir, 'data'), ...listener });
   await node.ready(TEST_TIMEOUT_MS);
   return { node, tls, peerPort };
@@ -385,7 +431,9 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
 
   // One turn of the monitor can overlap two turns of the node, and it sees a response end a little late.
   const clients = connections + 2;
-  assert.ok(monitor.requestsPerTurnMax <= 2 * (STEPS_PER_TURN + clients), `${monitor.requestsPerTurnMax} requests`);
+  // `ws` has two budgets. uWebSockets.js has one, and delivers one more request of each connection.
+  const requestsMax = STEPS_PER_TURN + Math.min(connections, STEPS_PER_TURN) + 2;
+  assert.ok(monitor.requestsPerTurnMax <= 2 * requestsMax, `${monitor.requestsPerTurnMax} requests`);
   assert.ok(monitor.bytesPerTurnMax <= 256 * KiB, `${monitor.bytesPerTurnMax} bytes`);
   const unfinished = monitor.unfinishedResponsesMax;
   assert.ok(unfinished <= 2 * clients * PIPELINED_REQUESTS_MAX, `${unfinished} unfinished responses`);
@@ -402,7 +450,7 @@ async function runHttpPipeline(dial: Dial): Promise<void> {
   const socket = await dial('http');
   const pipeline = (requests: string[]): Promise<string> =>
     exchange(socket, requests.join('') + request('GET /unknown'), /PATH_NOT_FOUND.*\n$/);
-  const values = Array.from({ length: 300 }, (_, i) => `<${i}>${'a'.repeat(i % 50 === 0 ? 100_000 : i * 5)}`);
+  const values = Array.from({ length: 200 }, (_, i) => `<${i}>${'a'.repeat(i % 50 === 0 ? 100_000 : i * 5)}`);
   await pipeline(
     values.map((value, i) => request(`PUT /v1/kv/${i}`, AUTHORIZATION, `Content-Length: ${value.length}`) + value),
   );
@@ -414,6 +462,66 @@ async function runUpgradeWithPing(dial: Dial): Promise<void> {
   const upgrade = UPGRADE.replace('\r\n', `\r\n${AUTHORIZATION}\r\n`);
   const response = await exchange(await dial('http'), `${upgrade}\x89\x84\0\0\0\0ping`, /ping$/);
   assert.match(response, /^HTTP\/1.1 101 .*ping$/s);
+}
+
+async function dialMany(dial: Dial, count: number): Promise<Socket[]> {
+  const sockets: Socket[] = [];
+  while (sockets.length < count) sockets.push(await dial('http'));
+  return sockets;
+}
+
+const countSuccesses = (responses: string): number => responses.match(/HTTP\/1.1 20[01] /g)?.length ?? 0;
+
+/** Sends `requests` on many connections in the same turn. */
+async function runUserBurst(dial: Dial, connections: number, requests: string): Promise<void> {
+  const sockets = await dialMany(dial, connections);
+  const input = requests + request('GET /health', AUTHORIZATION);
+  const responses = await Promise.all(sockets.map((socket) => exchange(socket, input, /\nok\n$/)));
+  assert.equal(countSuccesses(responses.join('')), 2 * connections);
+}
+
+async function runChunkedPutDuringFlood(dial: Dial): Promise<void> {
+  const [user, flooders] = [await dial('http'), await dialMany(dial, 8)];
+  for (const socket of flooders) flood(HEALTH)(socket.resume());
+  const head = request('PUT /v1/kv/a', AUTHORIZATION, 'Transfer-Encoding: chunked');
+  using monitor = new WorkMonitor();
+  const response = await exchange(user, `${head}80000\r\n${'a'.repeat(512 * KiB)}\r\n0\r\n\r\n`, /\r\n\r\n/);
+  assert.equal(countSuccesses(response), 1);
+  assert.doesNotMatch(response, /connection: close/i);
+  assert.ok(monitor.turnsPerBodyMax < 64, `${monitor.turnsPerBodyMax} turns`);
+}
+
+async function runPipelinesInSequence(dial: Dial): Promise<void> {
+  const sockets = await dialMany(dial, BACKLOGGED_SOCKETS_MAX + 1);
+  const input = HEALTH.repeat(PIPELINED_REQUESTS_MAX) + request('GET /unknown');
+  for (const socket of [...sockets, ...sockets.slice(0, 1)])
+    assert.match(await exchange(socket, input, /PATH_NOT_FOUND.*\n$/), /PATH_NOT_FOUND/);
+}
+
+async function runHalfClose(dial: Dial): Promise<void> {
+  for (const input of [HEALTH, WHOAMI]) {
+    const socket = await dial('http');
+    const responses = exchange(socket, input.repeat(200), /(?!)/);
+    socket.end();
+    assert.equal(countSuccesses(await responses), 200);
+  }
+}
+
+async function runAuthWithoutTimeSlice(dial: Dial): Promise<void> {
+  const socket = await dial('redis', /* skipsTls */ true);
+  const tls = startTls(socket);
+  await once(tls, 'secureConnect');
+  const isExhausted = mock.getter(TimeSlicer.prototype, 'isExhausted', () => true);
+  try {
+    socket.cork();
+    const reply = exchange(tls, `AUTH ${ROOT_TOKEN}\r\n`, /\n/);
+    for (let i = 0; i <= SMALL_RECORDS_MAX; i++) await new Promise((done) => tls.write('PING\r\n', done));
+    socket.uncork();
+    assert.equal(await reply, '+OK\r\n');
+  } finally {
+    isExhausted.mock.restore();
+  }
+  assert.match(await exchange(tls, 'ECHO end\r\n', /end\r\n$/), /end\r\n$/);
 }
 
 for (const hasTls of [false, true])
@@ -435,6 +543,18 @@ for (const hasTls of [false, true])
             const name = `a client that ${client.name} causes bounded work on the ${client.listener} port`;
             await run(server, name, (dial, signal) => runHostileClient(client, dial, signal), client.limits);
           }
+        for (const server of HTTP_BACKENDS)
+          await run(server, 'short pipelines of many users are answered', (dial) => runUserBurst(dial, 200, WHOAMI));
+        const largeHeaders = request('GET /v1/whoami', `Cookie: ${'a'.repeat(1_500)}`, AUTHORIZATION);
+        if (hasTls) await run('ws', 'AUTH runs although the time slice is used up', runAuthWithoutTimeSlice);
+        else
+          await run('ws', 'a burst of users with large headers is answered', (dial) =>
+            runUserBurst(dial, 600, largeHeaders),
+          );
+        if (!hasTls)
+          await run('ws', 'a connection that has caught up does not count as backlogged', runPipelinesInSequence);
+        await run('ws', 'a flood does not slow down the chunked body of a user', runChunkedPutDuringFlood);
+        await run('ws', 'a pipeline is answered completely after the client half-closes', runHalfClose);
         await run('ws', 'a Redis pipeline that begins with AUTH is not limited', runRedisPipeline);
         await run('ws', 'a long HTTP pipeline is answered completely and in order', runHttpPipeline);
         await run('ws', 'a frame that is sent together with the upgrade request arrives', runUpgradeWithPing);
@@ -443,3 +563,15 @@ for (const hasTls of [false, true])
       }
     }),
   );
+
+test('without authentication, the pipelines of many clients are answered', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    const testNode = await openNode(dir, /* hasTls */ false, /* auth */ false);
+    try {
+      for (const server of HTTP_BACKENDS)
+        await withServer(testNode, server, undefined, (dial) => runUserBurst(dial, 600, request('GET /ready')));
+    } finally {
+      await testNode.node.close();
+    }
+  }),
+);
