@@ -16,7 +16,7 @@ import { DISTRIBUTIONS } from '../../ts/cli/bench/plan.js';
 import { type BenchResult, describeCaveats, renderSweep, sweepTable } from '../../ts/cli/bench/report.js';
 import { meanInterval } from '../../ts/cli/bench/statistics.js';
 import { mergeTally, Recorder, type Tally } from '../../ts/cli/bench/tally.js';
-import { judge, parseAmount, parseLatencyLimit } from '../../ts/cli/bench/thresholds.js';
+import { amountFromOption, judge, latencyLimitFromOption } from '../../ts/cli/bench/thresholds.js';
 import { valueGenerator } from '../../ts/cli/bench/values.js';
 import { UsageError } from '../../ts/cli/exit.js';
 import { NO_ERRORS, PLAN, resultOf } from '../support/bench-plan.js';
@@ -185,8 +185,8 @@ test('percentiles are within 0.1% of the exact values, and merging does not chan
 const repeat = <T>(count: number, item: T): T[] => Array(count).fill(item);
 
 test('operations that failed or never started rank as the slowest in a latency threshold', async () => {
-  const latencies = [parseLatencyLimit('p99=2ms', ['put'])];
-  const thresholds = { ...NO_ERRORS, errors: parseAmount('--max-errors', '2%'), latencies };
+  const latencies = [latencyLimitFromOption('p99=2ms', ['put'])];
+  const thresholds = { ...NO_ERRORS, errors: amountFromOption('--max-errors', '2%'), latencies };
   const verdicts = async (outcomes: (number | string)[], notStarted = 0) =>
     judge(await resultOf(outcomes, notStarted), 0, thresholds).map(({ passed }) => passed);
   assert.deepEqual(await verdicts([...repeat(99, 1), 'ERAFT_TIMEOUT']), [true, true]);
@@ -198,7 +198,7 @@ test('operations that failed or never started rank as the slowest in a latency t
 
 test('a latency threshold that could never apply is refused', () => {
   for (const text of ['p98=1ms', 'p99=1', 'get:p99=1ms', ''])
-    assert.throws(() => parseLatencyLimit(text, ['put']), UsageError);
+    assert.throws(() => latencyLimitFromOption(text, ['put']), UsageError);
 });
 
 test("confidence intervals match a table of Student's t distribution", () => {
@@ -287,7 +287,7 @@ test('open loop: a phase delays the first operation', async () => {
 });
 
 test('a relative throughput is neither rounded up nor above 100%', async () => {
-  const thresholds = { ...NO_ERRORS, throughput: parseAmount('--min-throughput', '99%') };
+  const thresholds = { ...NO_ERRORS, throughput: amountFromOption('--min-throughput', '99%') };
   const result = { ...(await resultOf([1])), seconds: 2.01 };
   const percents = [1, 2, 4].map((operations) => judge({ ...result, operations }, 1, thresholds)[1]?.actual);
   assert.deepEqual(percents, [50, 100, 100]);
@@ -301,7 +301,7 @@ test('operations that never started are errors if others failed', async () => {
 test('a latency threshold with too few samples for its percentile causes a warning', async () => {
   const result = { ...(await resultOf(repeat(100, 1))), plan: { ...PLAN, rate: 100 } };
   const warningCount = (limit: string): number => {
-    const thresholds = judge(result, 100, { ...NO_ERRORS, latencies: [parseLatencyLimit(limit, ['put'])] });
+    const thresholds = judge(result, 100, { ...NO_ERRORS, latencies: [latencyLimitFromOption(limit, ['put'])] });
     return describeCaveats({ ...result, thresholds }).length;
   };
   assert.deepEqual(['p99=1s', 'p99.99=1s'].map(warningCount), [0, 1]);

@@ -34,7 +34,7 @@ export interface Verdict {
   readonly passed: boolean;
 }
 
-export function parseAmount(flag: string, text: string): Amount {
+export function amountFromOption(flag: string, text: string): Amount {
   const [, digits, percent] = /^(\d+(?:\.\d+)?)(%?)$/.exec(text) ?? [];
   if (digits === undefined) throw invalidValue(flag, text, 'it must be a number or a percentage, such as 10 or 0.5%');
   if (percent === '%' && Number(digits) > 100) throw invalidValue(flag, text, 'a percentage must be at most 100%');
@@ -42,7 +42,7 @@ export function parseAmount(flag: string, text: string): Amount {
 }
 
 /** Parses a limit such as `p99=20ms` or `get:p50=1.5ms`. `kinds` are those of the workload. */
-export function parseLatencyLimit(text: string, kinds: readonly string[]): LatencyLimit {
+export function latencyLimitFromOption(text: string, kinds: readonly string[]): LatencyLimit {
   const [, kind, percent, digits, unit = ''] = /^(?:(.+):)?p([\d.]+)=(\d+(?:\.\d+)?)(us|µs|ms|s)$/.exec(text) ?? [];
   if (!PERCENTILES.some((each) => String(each) === percent)) {
     const reason = `it needs one of p${PERCENTILES.join(', p')}, and a time in us, ms or s`;

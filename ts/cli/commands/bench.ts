@@ -15,7 +15,7 @@ import {
   YCSB_WORKLOADS,
 } from '../bench/plan.js';
 import type { BenchResult } from '../bench/report.js';
-import { parseAmount, parseLatencyLimit, type Thresholds } from '../bench/thresholds.js';
+import { amountFromOption, latencyLimitFromOption, type Thresholds } from '../bench/thresholds.js';
 import { bytes } from '../config/option-types.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
@@ -176,11 +176,11 @@ function thresholdsFromOptions(
   { maxErrors, maxLatency, minThroughput, sweep }: BenchFlags,
   plan: BenchPlan,
 ): Thresholds {
-  const throughput = minThroughput === undefined ? undefined : parseAmount('--min-throughput', minThroughput);
+  const throughput = minThroughput === undefined ? undefined : amountFromOption('--min-throughput', minThroughput);
   if (throughput?.unit === 'percent' && plan.rate === 0 && sweep === undefined)
     throw invalidValue('--min-throughput', minThroughput, 'a closed loop has no target rate', 'add --rate');
-  const latencies = maxLatency?.split(',').map((text) => parseLatencyLimit(text, kindsOf(plan))) ?? [];
-  return { errors: parseAmount('--max-errors', maxErrors), throughput, latencies };
+  const latencies = maxLatency?.split(',').map((text) => latencyLimitFromOption(text, kindsOf(plan))) ?? [];
+  return { errors: amountFromOption('--max-errors', maxErrors), throughput, latencies };
 }
 
 function sweepFromOption(text: string): Sweep {
