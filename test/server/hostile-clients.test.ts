@@ -180,6 +180,12 @@ const withTls = ({ hasTls }: Setup): boolean => hasTls;
 const HOSTILE_CLIENTS: readonly HostileClient[] = [
   ...pipeliners('http', PIPELINED_REQUESTS),
   ...pipeliners('http', { 'GET /health': HEALTH, 'a console file': request('GET /console.js') }).map(withoutReading),
+  {
+    name: 'pipelines after it has authenticated',
+    listener: 'http',
+    attack: flood(HEALTH, WHOAMI),
+    appliesTo: ({ server }) => server === 'ws', // uWebSockets.js judges each request by itself
+  },
   { name: 'pipelines on 80 connections', listener: 'http', attack: flood(HEALTH, '', 128 * KiB), connections: 80 },
   {
     name: 'leaves more console files unread than fit in memory',
@@ -450,7 +456,7 @@ async function runHttpPipeline(dial: Dial): Promise<void> {
   const socket = await dial('http');
   const pipeline = (requests: string[]): Promise<string> =>
     exchange(socket, requests.join('') + request('GET /unknown'), /PATH_NOT_FOUND.*\n$/);
-  const values = Array.from({ length: 200 }, (_, i) => `<${i}>${'a'.repeat(i % 50 === 0 ? 100_000 : i * 5)}`);
+  const values = Array.from({ length: 300 }, (_, i) => `<${i}>${'a'.repeat(i % 50 === 0 ? 100_000 : i * 5)}`);
   await pipeline(
     values.map((value, i) => request(`PUT /v1/kv/${i}`, AUTHORIZATION, `Content-Length: ${value.length}`) + value),
   );
@@ -564,14 +570,20 @@ for (const hasTls of [false, true])
     }),
   );
 
-test('without authentication, the pipelines of many clients are answered', { timeout: TEST_TIMEOUT_MS }, () =>
-  withTempDir(async (dir) => {
-    const testNode = await openNode(dir, /* hasTls */ false, /* auth */ false);
-    try {
-      for (const server of HTTP_BACKENDS)
-        await withServer(testNode, server, undefined, (dial) => runUserBurst(dial, 600, request('GET /ready')));
-    } finally {
-      await testNode.node.close();
-    }
-  }),
+test(
+  'without --auth, short pipelines are answered and floods are bounded',
+  { timeout: TEST_TIMEOUT_MS },
+  ({ signal }) =>
+    withTempDir(async (dir) => {
+      const testNode = await openNode(dir, /* hasTls */ false, /* auth */ false);
+      try {
+        const flooder = { name: 'pipelines', listener: 'http', attack: flood(HEALTH) } as const;
+        for (const server of HTTP_BACKENDS) {
+          await withServer(testNode, server, undefined, (dial) => runUserBurst(dial, 200, request('GET /v1/whoami')));
+          await withServer(testNode, server, undefined, (dial) => runHostileClient(flooder, dial, signal));
+        }
+      } finally {
+        await testNode.node.close();
+      }
+    }),
 );

@@ -47,7 +47,7 @@ export interface BackendRequest {
   /** The common name of the client's verified certificate, or `CERTIFICATE_NOT_REQUESTED`. */
   readonly certificate?: string | undefined;
   /**
-   * The handler sets this, before it returns, if the credentials are valid or none are required. That exempts the
+   * The handler sets this, before it returns, if the credentials are valid or the API requires none. That exempts the
    * request from the limits on clients without a token. `ws` also exempts the later requests of its connection.
    */
   isAuthenticated?: boolean;

@@ -1,12 +1,13 @@
-// Passes a socket's input to the parser of node:http in small steps, until the connection has authenticated. Left to
-// itself, node:http parses up to 2 MiB of each socket in one event-loop turn, and starts every request in it.
+// Passes a socket's input to the parser of node:http in small steps. Left to itself, node:http parses up to 2 MiB of each
+// socket in one event-loop turn, and starts every request in it.
 //
-// SAFETY: clients without a token cannot make the node do unbounded work in one turn, or starve a user.
-// Claim:   every step of an unauthenticated connection comes from one of two `TurnBudget`s, and it gets none while it
-//          has PIPELINED_REQUESTS_MAX unfinished responses. An authenticated connection never waits. A user's first
-//          request waits only for the first requests of other connections.
-// Why:     a step ends with the headers of a request, or after STEP_BYTES. Only a body of known length is passed in
-//          larger steps, because its cost does not depend on its content. While input waits, the socket is paused.
+// SAFETY: pipelining cannot make the node do unbounded work in one turn, and clients without a token cannot starve a user.
+// Claim:   every step of an unauthenticated connection comes from a `TurnBudget`, and so does every pipelined request of
+//          an authenticated one. Neither gets a step while it has PIPELINED_REQUESTS_MAX unfinished responses. Each kind
+//          of client has its own budget, so a user's first request waits only for the first requests of others.
+// Why:     a step ends with the headers of a request, and before authentication also after STEP_BYTES. Only a body of
+//          known length is passed in larger steps, because its cost does not depend on its content. While input waits,
+//          the socket is paused.
 // Tested:  test/server/hostile-clients.test.ts
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
@@ -21,7 +22,7 @@ const EMPTY = Buffer.alloc(0);
 
 /** A `new` connection has not sent a request yet. An `anonymous` one has sent only requests without valid credentials. */
 type Client = 'new' | 'anonymous' | 'authenticated';
-type Budgets = Readonly<Record<Exclude<Client, 'authenticated'>, TurnBudget>>;
+type Budgets = Readonly<Record<Client, TurnBudget>>;
 
 export class PacedInput {
   readonly #socket: Socket;
@@ -38,7 +39,9 @@ export class PacedInput {
   #unparsed: Buffer = EMPTY;
   #parsedBytes = 0;
   #unfinishedResponses = 0;
-  /** A lower bound on the bytes that remain of a body with a Content-Length. */
+  /** True from the start of a request until no input waits behind it. */
+  #isPipelining = false;
+  /** The bytes that remain of a body with a Content-Length. Before authentication, it is a lower bound. */
   #bodyBytes = 0;
 
   /**
@@ -64,8 +67,10 @@ export class PacedInput {
   onRequest(request: IncomingMessage, isAuthenticated: boolean): void {
     this.#client = isAuthenticated ? 'authenticated' : 'anonymous';
     this.#unfinishedResponses += 1;
-    // The current step may include the start of the body.
-    this.#bodyBytes = Math.max(0, Number(request.headers['content-length'] ?? 0) - STEP_BYTES);
+    this.#isPipelining = true;
+    // A client can make the current step include the start of the body.
+    const margin = isAuthenticated ? 0 : STEP_BYTES;
+    this.#bodyBytes = Math.max(0, Number(request.headers['content-length'] ?? 0) - margin);
   }
 
   onResponseFinished(): void {
@@ -95,6 +100,7 @@ export class PacedInput {
     if (socket.destroyed) return;
     if (this.#unparsed.length > 0) socket.pause().unshift(this.#unparsed);
     this.#unparsed = EMPTY;
+    this.#isPipelining &&= socket.readableLength > 0;
     if (this.#client === 'anonymous') this.#setBacklogged(socket.readableLength > 0);
   };
 
@@ -118,13 +124,13 @@ export class PacedInput {
       return true;
     }
     if (this.#state !== 'reading') return false;
-    if (this.#client === 'authenticated') return true;
+    if (this.isAuthenticated && this.#bodyBytes > 0) return true;
     if (this.#unfinishedResponses >= PIPELINED_REQUESTS_MAX) {
       this.#state = 'awaiting-response';
       return false;
     }
     const budget = this.#budgets[this.#client];
-    if (budget.tryStep()) return true;
+    if ((this.isAuthenticated && !this.#isPipelining) || budget.tryStep()) return true;
     this.#state = 'awaiting-turn';
     budget.enqueue(() => this.#resume('granted'));
     return false;
@@ -142,9 +148,8 @@ export class PacedInput {
   }
 
   #stepLength(input: Buffer): number {
-    if (this.isAuthenticated) return input.length;
     if (this.#bodyBytes > 0) return Math.min(this.#bodyBytes, input.length);
-    const window = input.length > STEP_BYTES ? input.subarray(0, STEP_BYTES) : input;
+    const window = !this.isAuthenticated && input.length > STEP_BYTES ? input.subarray(0, STEP_BYTES) : input;
     const end = window.indexOf(END_OF_HEADERS);
     return end < 0 ? window.length : end + END_OF_HEADERS.length;
   }

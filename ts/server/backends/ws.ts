@@ -79,7 +79,7 @@ export class WsBackend implements HttpBackend {
   readonly #connections = new Set<WsConnection>();
   readonly #httpConnections = new WeakMap<Socket, HttpConnection>();
   readonly #unauthenticated = new UnauthenticatedSockets();
-  readonly #budgets = { new: new TurnBudget(), anonymous: new TurnBudget() };
+  readonly #budgets = { new: new TurnBudget(), anonymous: new TurnBudget(), authenticated: new TurnBudget() };
   readonly #livenessTimer: NodeJS.Timeout;
   #socketCount = 0;
   /** The sockets that another backend has open on this port. */

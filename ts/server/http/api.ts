@@ -140,7 +140,7 @@ export class HttpApi {
 
   #hasValidCredentials(request: BackendRequest): boolean {
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    return this.#attached?.access.accepts('http', credentials) ?? false;
+    return credentials !== undefined && this.#attached?.access.accepts('http', credentials) === true;
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
