@@ -148,6 +148,7 @@ describe('eraft bench', { timeout: 600_000 }, () => {
 
   test('impossible options are refused, and a cleanup without a record names its prefix', async () => {
     for (const line of ['txn --keys 2 --txn-keys 4', 'put --max-errors 200%']) await bench(line, EXIT.usage);
+    assert.equal((await eraft(['bench', '--prefix', 'typo/', 'cleanup'], { env })).code, EXIT.usage);
     const { code, stdout } = await eraft(['bench', 'cleanup', '--prefix', 'typo/'], { env });
     assert.deepEqual([code, stdout.includes('typo/')], [EXIT.ok, true]);
   });

@@ -233,6 +233,7 @@ test('a change is a regression only if it exceeds both the tolerance and the noi
   const baselines = await runsOf([10, 10.1, 9.9]);
   for (const [latenciesMs, expected] of [
     [[13, 13.1, 12.9], 'regression'],
+    [[20, 20.1, 200], 'regression'],
     [[7, 7.1, 6.9], 'improvement'],
     [[10.5, 10.6, 10.4], 'within tolerance'],
     [[8, 13, 21], 'inconclusive'],

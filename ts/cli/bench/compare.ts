@@ -104,11 +104,21 @@ function metricsOf({ kinds }: BenchResult): Metric[] {
  * The margin comes from the variation between runs. A single run has only its batches. They are less correlated than
  * its seconds (the method of batch means), but cannot show what differs from one run to the next.
  */
-function estimate(metric: Metric, runs: readonly BenchResult[]): { mean: number; margin: number } {
+function estimate(metric: Metric, runs: readonly BenchResult[]): { mean: number; margin: number; samples: number[] } {
   const logarithmsOf = (periods: readonly Summary[]) => periods.map((period) => Math.log(metric.of(period) ?? NaN));
   const samples = logarithmsOf(runs.length > 1 ? runs : (runs[0]?.batches ?? [])).filter(Number.isFinite);
   const interval = samples.length > 1 ? meanInterval(samples, CONFIDENCE) : undefined;
-  return { mean: sum(logarithmsOf(runs)) / runs.length, margin: interval ? interval.high - interval.mean : NaN };
+  const margin = interval ? interval.high - interval.mean : NaN;
+  return { mean: sum(logarithmsOf(runs)) / runs.length, margin, samples };
+}
+
+/**
+ * Returns the gap between two sets of samples, or zero if they overlap. One very bad sample widens the margin of error
+ * enough to hide any change, but does not narrow this gap. With fewer than three samples, a gap would often be chance.
+ */
+function gapBetween(a: readonly number[], b: readonly number[]): number {
+  if (Math.min(a.length, b.length) < 3) return 0;
+  return Math.max(0, Math.min(...a) - Math.max(...b), Math.min(...b) - Math.max(...a));
 }
 
 function compareMetric(metric: Metric, baseline: Run, candidate: Run, tolerancePercent: number) {
@@ -128,7 +138,7 @@ function compareMetric(metric: Metric, baseline: Run, candidate: Run, toleranceP
   const toPercent = (logarithm: number): number => 100 * Math.expm1(logarithm);
   const isWorse = metric.unit === 'per second' ? change < 0 : change > 0;
   const isTolerated = (percent: number): boolean => Math.abs(percent) <= tolerancePercent;
-  const isCertain = Math.abs(change) > margin;
+  const isCertain = Math.abs(change) > margin || !isTolerated(toPercent(gapBetween(before.samples, after.samples)));
   let verdict: Difference['verdict'] = isWorse ? 'regression' : 'improvement';
   if (!isCertain || isTolerated(toPercent(change))) verdict = 'inconclusive';
   const intervalPercent = [toPercent(change - margin), toPercent(change + margin)] as const;

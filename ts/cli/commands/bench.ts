@@ -297,6 +297,17 @@ function addDataFlags(command: Command): void {
     .option('--keep', 'do not delete the keys at the end, so that a later run can reuse them');
 }
 
+/** A subcommand would ignore these options, and `cleanup` would then delete under the default prefix and endpoints. */
+function rejectMisplacedOptions(command: Command, subcommand: Command): void {
+  const misplaced = command.options.find((option) => command.getOptionValueSource(option.attributeName()) === 'cli');
+  if (misplaced === undefined) return;
+  throw new UsageError(
+    `${misplaced.long} precedes ${subcommand.name()}`,
+    'options in that place apply only to a workload',
+    `put the options after eraft bench ${subcommand.name()}`,
+  );
+}
+
 export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = addClientFlags(program.command('bench'))
     .description('benchmark a cluster with keys under its own prefix; exits with 4 if a threshold is not met')
@@ -312,6 +323,7 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--report <file>', 'also write a self-contained HTML report with charts')
     .option('--json', 'print JSON')
     .action((workload: Workload, flags: BenchFlags) => run(() => bench(workload, flags, io)));
+  command.hook('preSubcommand', rejectMisplacedOptions);
   command
     .command('compare')
     .description('compare results that were saved with --json; exits with 4 if there is a regression')
