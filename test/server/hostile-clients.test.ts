@@ -186,6 +186,25 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
     attack: flood(HEALTH, WHOAMI),
     appliesTo: ({ server }) => server === 'ws', // uWebSockets.js judges each request by itself
   },
+  {
+    name: 'pipelines behind headers whose end is split between two reads',
+    listener: 'http',
+    async attack(socket) {
+      const input = request('GET /health', AUTHORIZATION, 'Content-Length: 50000') + 'a'.repeat(50_000);
+      const split = input.indexOf('\r\n\r\n') + 3;
+      await exchange(socket, WHOAMI + input.slice(0, split), /\}\n$/);
+      socket.write(input.slice(split) + HEALTH.repeat(10_000));
+    },
+    appliesTo: ({ server }) => server === 'ws',
+  },
+  {
+    name: 'sends blank lines on more connections than may have a backlog',
+    listener: 'http',
+    attack: flood('\r\n', '', 16 * KiB),
+    connections: BACKLOGGED_SOCKETS_MAX + 8,
+    closedMin: 8,
+    appliesTo: ({ server, hasTls }) => server === 'ws' && !hasTls,
+  },
   { name: 'pipelines on 80 connections', listener: 'http', attack: flood(HEALTH, '', 128 * KiB), connections: 80 },
   {
     name: 'leaves more console files unread than fit in memory',

@@ -205,11 +205,12 @@ export class AccessControl {
     return new Caller(identity, connection, this.#audit, this.#revocableCallers);
   }
 
-  /** Returns true if the credentials are valid, or if none are required. Neither quotas nor the audit log are involved. */
-  accepts(protocol: ConnectionInfo['protocol'], credentials: Credentials | undefined): boolean {
-    if (credentials?.certificate === CERTIFICATE_NOT_REQUESTED) return false;
-    const identity = this.#policy(protocol, credentials);
-    return identity !== undefined && !EraftError.is(identity);
+  /** Returns true if there are credentials and they are valid. Unlike `authenticate`, it involves no quotas. */
+  accepts({ protocol, credentials, socket }: Pick<ConnectionInfo, 'protocol' | 'credentials' | 'socket'>): boolean {
+    if (credentials === undefined || credentials.certificate === CERTIFICATE_NOT_REQUESTED) return false;
+    const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
+    if (EraftError.is(identity)) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
+    return !EraftError.is(identity);
   }
 
   /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */

@@ -17,6 +17,7 @@ import type { TurnBudget } from './turn-budget.js';
 
 export const PIPELINED_REQUESTS_MAX = 32;
 const STEP_BYTES = KiB;
+const FIRST_REQUEST_STEPS_MAX = (2 * HEADER_BYTES_MAX) / STEP_BYTES;
 const END_OF_HEADERS = Buffer.from('\r\n\r\n');
 const EMPTY = Buffer.alloc(0);
 
@@ -37,11 +38,11 @@ export class PacedInput {
   #state: 'reading' | 'granted' | 'awaiting-turn' | 'awaiting-response' | 'stopped' = 'reading';
   /** The rest of the chunk that is being parsed. */
   #unparsed: Buffer = EMPTY;
-  #parsedBytes = 0;
+  #steps = 0;
   #unfinishedResponses = 0;
-  /** True from the start of a request until no input waits behind it. */
+  /** True from a step until no input waits behind it. */
   #isPipelining = false;
-  /** The bytes that remain of a body with a Content-Length. Before authentication, it is a lower bound. */
+  /** The bytes that remain of a body with a Content-Length. */
   #bodyBytes = 0;
 
   /**
@@ -67,10 +68,7 @@ export class PacedInput {
   onRequest(request: IncomingMessage, isAuthenticated: boolean): void {
     this.#client = isAuthenticated ? 'authenticated' : 'anonymous';
     this.#unfinishedResponses += 1;
-    this.#isPipelining = true;
-    // A client can make the current step include the start of the body.
-    const margin = isAuthenticated ? 0 : STEP_BYTES;
-    this.#bodyBytes = Math.max(0, Number(request.headers['content-length'] ?? 0) - margin);
+    this.#bodyBytes = Number(request.headers['content-length'] ?? 0);
   }
 
   onResponseFinished(): void {
@@ -142,13 +140,16 @@ export class PacedInput {
     this.#bodyBytes = Math.max(0, this.#bodyBytes - length);
     this.#unparsed = length < input.length ? input.subarray(length) : EMPTY;
     for (const parse of this.#parsers) parse(length < input.length ? input.subarray(0, length) : input);
-    this.#parsedBytes += length;
+    this.#isPipelining = true;
+    this.#steps += 1;
     // Blank lines, and requests that node:http answers itself, never reach `onRequest`.
-    if (this.#client === 'new' && this.#parsedBytes > 2 * HEADER_BYTES_MAX) this.#client = 'anonymous';
+    if (this.#client === 'new' && this.#steps > FIRST_REQUEST_STEPS_MAX) this.#client = 'anonymous';
   }
 
   #stepLength(input: Buffer): number {
     if (this.#bodyBytes > 0) return Math.min(this.#bodyBytes, input.length);
+    // The end of the headers may have begun in the previous step. The step must not go past it, into the body.
+    if (END_OF_HEADERS.includes(input[0] as number)) return 1;
     const window = !this.isAuthenticated && input.length > STEP_BYTES ? input.subarray(0, STEP_BYTES) : input;
     const end = window.indexOf(END_OF_HEADERS);
     return end < 0 ? window.length : end + END_OF_HEADERS.length;

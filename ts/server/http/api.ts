@@ -134,13 +134,14 @@ export class HttpApi {
     const hasTraceSubscribers = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
     const responded = hasTraceSubscribers ? this.#respondTraced(request, response) : this.#respond(request, response);
     void responded.finally(() => this.stats.inFlight.add(-1));
-    // A user may also send a request that is answered without authentication, such as a health check.
-    request.isAuthenticated ||= this.#hasValidCredentials(request);
+    // A user may also send a request that is answered without authentication.
+    const isPublic = request.path === '/health' || request.path === '/ready' || this.#consoleFiles.has(request.path);
+    if (isPublic) request.isAuthenticated ||= this.#hasValidCredentials(request);
   }
 
   #hasValidCredentials(request: BackendRequest): boolean {
     const credentials = parseCredentials(request.header('authorization'), request.certificate);
-    return credentials !== undefined && this.#attached?.access.accepts('http', credentials) === true;
+    return this.#attached?.access.accepts({ protocol: 'http', socket: request, credentials }) === true;
   }
 
   /** Returns the reason to reject a request from a web page of another site, or undefined if the request is allowed. */
