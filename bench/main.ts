@@ -119,8 +119,8 @@ async function run(name: string, argv: readonly string[]): Promise<number> {
 
 async function main([name = '--help', ...argv]: readonly string[]): Promise<number> {
   if (SCENARIOS.includes(name)) return run(name, argv);
-  if (name === 'render') await updateDocumentation();
-  else if (name === '--help' || name === '-h') await printScenarios();
+  if ([name, ...argv].some((word) => word === '--help' || word === '-h')) await printScenarios();
+  else if (name === 'render') await updateDocumentation();
   else throw new UsageError(`unknown scenario '${name}'; expected one of ${SCENARIOS.join(', ')}`);
   return EXIT.ok;
 }

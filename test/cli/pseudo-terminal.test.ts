@@ -68,7 +68,7 @@ test('Ctrl-C ends the wait for a lock, and leaves the queue', TIMEOUT, async () 
 test('a sweep reports Ctrl-C, and reads of keys that do not exist', TIMEOUT, async () => {
   const args = 'bench get --no-fill --sweep 20,40 --warmup 0 --duration 100 --connections 1';
   const session = Session.onTerminal(args.split(' '), env);
-  await session.waitFor(/get at 20\/s/);
+  await session.waitFor(/target 20\/s: \d+ s/);
   session.type(CTRL.c);
   await session.closed;
   assert.match(session.output, /--no-fill.*20\/s: interrupted.*sweep was interrupted/s);
