@@ -5,7 +5,7 @@ import { type Build, buildOf, workingTreeBuild } from './lib/builds.js';
 import { BenchError, UsageError } from './lib/errors.js';
 import { describeMachine, renderMachine } from './lib/machine.js';
 import { Workspace } from './lib/workspace.js';
-import { compareBuilds, comparisonTable, isPrecise, type Verdict } from './runner/comparison.js';
+import { compareBuilds, comparisonTable, isDecided, type Verdict } from './runner/comparison.js';
 import { parseOptions, type RunOptions, select } from './runner/options.js';
 import { publishedPath, type Results, writeResults } from './runner/results.js';
 import { type Plan, type Row, runRounds } from './runner/rounds.js';
@@ -63,7 +63,7 @@ async function planComparison(scenario: Scenario, options: RunOptions, getBuilds
     cases,
     timeoutMinutes: options.timeoutMinutes,
     turns: scenario.isDivisible === true ? Math.ceil(options.seconds / TURN_SECONDS) : 1,
-    isComplete: (rows, rounds) => rounds >= max || (rounds >= min && isPrecise(compareBuilds(rows, gates))),
+    isComplete: (rows, rounds) => rounds >= max || (rounds >= min && isDecided(compareBuilds(rows, gates))),
   } satisfies Plan;
 }
 

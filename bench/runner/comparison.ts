@@ -12,8 +12,6 @@ import { formatNumber, formatRatio, type Table } from './tables.js';
 const SMALLEST_CHANGE = 1.05;
 /** The result is inconclusive if an interval includes both 1 and this ratio. */
 const LARGEST_UNDETECTED_CHANGE = 1.2;
-/** More rounds follow while the upper limit of an interval exceeds its estimate by more than this ratio. */
-const TARGET_MARGIN = 1.1;
 
 export type Verdict = 'worse' | 'better' | 'no change' | 'inconclusive';
 
@@ -91,24 +89,33 @@ function judge(figure: string, before: readonly number[], after: readonly number
     confidence,
   );
   const ratio = { mean: Math.exp(logarithm.mean), low: Math.exp(logarithm.low), high: Math.exp(logarithm.high) };
-  const inverse = { mean: 1 / ratio.mean, low: 1 / ratio.high, high: 1 / ratio.low };
-  return { ratio, verdict: verdictOnCost(figure === RATE ? inverse : ratio) };
+  return { ratio, verdict: verdictOnCost(asCost(figure, ratio)) };
 }
 
-function verdictOnCost({ mean, low, high }: Ratio): Verdict {
+/** Returns a ratio for which higher is worse. */
+function asCost(figure: string, ratio: Ratio): Ratio {
+  return figure === RATE ? { mean: 1 / ratio.mean, low: 1 / ratio.high, high: 1 / ratio.low } : ratio;
+}
+
+function verdictOnCost(cost: Ratio): Verdict {
+  const { mean, low, high } = cost;
   if (low > 1 && mean >= SMALLEST_CHANGE) return 'worse';
   if (high < 1 && mean <= 1 / SMALLEST_CHANGE) return 'better';
-  return high < LARGEST_UNDETECTED_CHANGE && low > 1 / LARGEST_UNDETECTED_CHANGE ? 'no change' : 'inconclusive';
+  return excludesLargeChange(cost) ? 'no change' : 'inconclusive';
 }
 
+const excludesLargeChange = ({ low, high }: Ratio): boolean =>
+  low > 1 / LARGEST_UNDETECTED_CHANGE && high < LARGEST_UNDETECTED_CHANGE;
+
 /**
- * Returns whether there have been enough rounds. Only the widths of the intervals decide that. Stopping as soon as a
- * difference is significant would make false alarms far more frequent than the confidence level suggests.
+ * Returns whether there have been enough rounds: one gate is clearly worse, or each is clearly better or has a narrow
+ * interval around 1. Every look at the data is another chance for a false alarm, so a change ends the run early only if
+ * its whole interval is beyond `SMALLEST_CHANGE`.
  */
-export function isPrecise({ changes }: Comparison): boolean {
-  return changes.every(
-    ({ isGate, ratio }) => !isGate || ratio === undefined || ratio.high / ratio.mean <= TARGET_MARGIN,
-  );
+export function isDecided({ changes }: Comparison): boolean {
+  const costs = changes.flatMap(({ isGate, figure, ratio }) => (isGate && ratio ? [asCost(figure, ratio)] : []));
+  if (costs.some(({ low }) => low > SMALLEST_CHANGE)) return true;
+  return costs.every((cost) => cost.high < 1 / SMALLEST_CHANGE || excludesLargeChange(cost));
 }
 
 export function comparisonTable({ changes, confidence }: Comparison, olderName: string, newerName: string): Table {

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
 import type { ManagedProcess } from '../../bench/lib/processes.js';
 import { Workspace } from '../../bench/lib/workspace.js';
-import { compareBuilds, isPrecise, type Verdict } from '../../bench/runner/comparison.js';
+import { compareBuilds, isDecided, type Verdict } from '../../bench/runner/comparison.js';
 import { type Row, runRounds, type Subject } from '../../bench/runner/rounds.js';
 import { CPU, FAILED, P99, RATE } from '../../bench/runner/scenario.js';
 import { ratiosTable, renderTable } from '../../bench/runner/tables.js';
@@ -103,7 +103,7 @@ test('on a machine whose speed varies twofold, a slowdown of 30 % is always foun
       after.push(machine * (0.9 + 0.2 * random()) * slowdown);
       if (before.length < 6) continue;
       const comparison = compareBuilds([rowOf('eraft', CPU, before), rowOf('eraft', CPU, after)], [CPU]);
-      if (isPrecise(comparison)) return comparison.verdict;
+      if (isDecided(comparison)) return comparison.verdict;
     }
   };
   const count = (slowdown: number, verdict: Verdict): number =>
