@@ -71,5 +71,5 @@ test('a sweep reports Ctrl-C, and reads of keys that do not exist', TIMEOUT, asy
   await session.waitFor(/target 20\/s: \d+ s/);
   session.type(CTRL.c);
   await session.closed;
-  assert.match(session.output, /--no-fill.*20\/s: interrupted.*sweep was interrupted/s);
+  assert.match(session.output, /^20 .* interrupted .*--no-fill.*interrupted after.*sweep was interrupted/ms);
 });
