@@ -104,7 +104,7 @@ if ! has actionlint; then
   fi
 fi
 
-# test/package/runtimes.test.ts runs the package on these runtimes, and docs/reference/platforms.md lists them. The
+# test/e2e/package/runtimes.test.ts runs the package on these runtimes, and docs/reference/platforms.md lists them. The
 # prefix of their names keeps them from replacing the runtimes on the PATH.
 for runtime in bun@1.5.0 deno@2.9.6 node20@20.20.2 node22@22.22.3 node24@24.16.0; do
   name=${runtime%@*} version=${runtime#*@}

@@ -1,11 +1,11 @@
 // Builds the bodies of write, read and scan responses. The encoders use the generated FlatBuffers code, so that the
 // bytes do not depend on the hand-written decoders under test. FlatBuffers vectors are built back to front.
 import { Builder } from 'flatbuffers';
-import { CommandResult as WireCommandResult } from '../proto/generated/command/command-result.js';
-import { EntryHeader } from '../proto/generated/command/entry-header.js';
-import { ReadResult as WireReadResult } from '../proto/generated/command/read-result.js';
-import { ResultBatch as WireResultBatch } from '../proto/generated/command/result-batch.js';
-import { ScanPage as WireScanPage } from '../proto/generated/command/scan-page.js';
+import { CommandResult as WireCommandResult } from './proto/generated/command/command-result.js';
+import { EntryHeader } from './proto/generated/command/entry-header.js';
+import { ReadResult as WireReadResult } from './proto/generated/command/read-result.js';
+import { ResultBatch as WireResultBatch } from './proto/generated/command/result-batch.js';
+import { ScanPage as WireScanPage } from './proto/generated/command/scan-page.js';
 
 /**
  * The result of one command. `CommandResult` in proto/command.fbs defines `status`, `flags` and `count`. Omitted fields

@@ -1,4 +1,4 @@
-// Reads the repository's source files as text, for the checks in test/checks.
+// Reads the repository's source files as text, for the checks in test/unit/checks.
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve, sep } from 'node:path';
 import { fileURLToPath } from 'node:url';

@@ -116,7 +116,7 @@ export class PointIndex {
    * Why:     a caller deletes only below the sequence number of a complete full backup that it has listed. Of those
    *          backups, it keeps the ancestors of every point that it keeps, which covers the branch of a second writer.
    * Assumes: objects are immutable, and sequence numbers grow along a chain.
-   * Tested:  test/backup/catalog.test.ts
+   * Tested:  test/unit/backup/catalog.test.ts
    */
   expired(cutoffMs: number): BackupObject[] {
     const base = this.#objects.findLast((object) => isFull(object) && object.point.timeMs <= cutoffMs);

@@ -1,7 +1,7 @@
 // Refuses TLS on JavaScript runtimes whose node:tls cannot be trusted to authenticate the other side.
 import { EraftError } from './errors.js';
 
-/** The oldest version that test/package/runtimes.test.ts has passed on. */
+/** The oldest version that test/e2e/package/runtimes.test.ts has passed on. */
 const BUN_VERSION_MIN = '1.5.0';
 
 /**

@@ -8,7 +8,7 @@
 //          was sent. Log time never advances faster than the nodes' monotonic clocks.
 // Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
 //          process; only the fencing token protects against that.
-// Tested:  test/scenarios/locks.test.ts
+// Tested:  test/unit/scenarios/locks.test.ts
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import type { Clock, Random, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';

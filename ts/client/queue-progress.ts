@@ -4,7 +4,7 @@
 // Claim:   the timeout of a call restarts only a finite number of times, however many calls follow it.
 // Why:     only a response to a call of the same or an earlier event-loop turn restarts it. Later calls that overtake
 //          it, for example because its key is locked, do not.
-// Tested:  test/client/bulk.test.ts
+// Tested:  test/unit/client/bulk.test.ts
 
 /** The time of an event that has not happened. */
 export const NEVER = Number.NEGATIVE_INFINITY;

@@ -23,7 +23,7 @@ export function initialRaftState(recovery: GroupRecovery, confs: InitialState['c
 // Claim:   the raised commit index covers only committed entries.
 // Why:     a snapshot contains only committed entries. If the log has the snapshot's last entry, all earlier entries
 //          of the log are those of the snapshot too (Raft's Log Matching property).
-// Tested:  test/kv/snapshots.test.ts
+// Tested:  test/sim/kv/snapshots.test.ts
 /**
  * Raises the recovered commit index, which is persisted lazily, to the index of the latest snapshot. A leader can send
  * a snapshot only if it knows its index to be committed. Without this step a group could deadlock: a follower waits for

@@ -780,7 +780,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   //          rejects the commands as not proposed.
   // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
   //          delayed.
-  // Tested:  test/multiraft/group-commit.test.ts
+  // Tested:  test/unit/multiraft/group-commit.test.ts
   get #shouldDelayProposals(): boolean {
     const { role, transferee } = this.#raft;
     // A leadership transfer completes only when the transferee has every entry, so do not delay commands during one.

@@ -51,7 +51,7 @@ interface TickPacerOptions {
 //          less than that. So no election timeout expires during a sleep, and a check-quorum window spans several
 //          heartbeats. Ticks that a process pause has delayed are still not replayed (safety rule 8).
 // Assumes: read leases use clocks instead of ticks, so ticks affect only timing.
-// Tested:  test/multiraft/tick-pacer.test.ts
+// Tested:  test/unit/multiraft/tick-pacer.test.ts
 /** Runs the node's ticks, and decides how long the node sleeps between them. */
 export class TickPacer {
   readonly #options: TickPacerOptions;

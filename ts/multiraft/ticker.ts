@@ -9,7 +9,7 @@ type TickCallback = (now: number, afterPause: boolean, elapsedTicks: number) => 
 //          event-loop iterations, in which the sockets are polled and their messages are processed. The tick is also
 //          flagged as `afterPause`. On such a tick, the Raft core neither campaigns nor runs check-quorum. Nor is a
 //          slow disk write reported as stalled, because it may have completed during the pause.
-// Tested:  test/multiraft/ticker.test.ts, test/kv/faults.test.ts
+// Tested:  test/unit/multiraft/ticker.test.ts, test/unit/kv/faults.test.ts
 /** The node's tick timer, with pause detection. */
 export class Ticker {
   readonly #clock: Clock;

@@ -69,7 +69,7 @@ export function assignmentsAfterSplits(
  * Why:     an assignment records the shard's rate, and is replaced or removed only at a much higher or lower rate. Low
  *          utilization alone removes none, because it may be the effect of the assignment. Assignments are stored in
  *          system keys. Only the observations are in memory, so a change of controller can only delay a move.
- * Tested:  test/placement/leader-load.test.ts, test/scenarios/shards/leader-placement.test.ts
+ * Tested:  test/unit/placement/leader-load.test.ts, test/unit/scenarios/shards/leader-placement.test.ts
  */
 export class LeaderLoadBalancer {
   readonly #overrides: PlacementOverrides;

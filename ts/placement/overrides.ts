@@ -15,7 +15,7 @@ const FENCE_KEYS_KEPT = 1_000;
 //          controller loads the overrides, it claims the next fence key with an empty write. A delayed write then finds
 //          that its fence key exists, and fails.
 // Assumes: no write stays in flight while FENCE_KEYS_KEPT later writes complete.
-// Tested:  test/placement/overrides.test.ts
+// Tested:  test/unit/placement/overrides.test.ts
 /** Writes system keys so that a delayed write cannot overwrite a later one. */
 class FencedWriter {
   /** True after a failed write, when the stored keys may differ from the cached values. */

@@ -49,7 +49,7 @@ export class CandidateState {
   //          result is an ordinary election. The old leader may still be running, but without a quorum in its term it
   //          can neither commit entries nor confirm reads.
   // Assumes: a new leader commits nothing while an earlier read lease may be in use (lease rule 5).
-  // Tested:  transcripts/leader-dies*.txt, connection-reset.txt; test/kv/leader-crash.test.ts.
+  // Tested:  transcripts/leader-dies*.txt, connection-reset.txt; test/unit/kv/leader-crash.test.ts.
   /**
    * Fast-forwards the election timer after the connection to the leader broke. A healthy replica may campaign
    * immediately, and a less healthy one a few heartbeats later.

@@ -6,9 +6,9 @@
 // other directories; logic that needs a timer belongs in ts/multiraft.
 //
 // Comments cite numbered safety rules, which are in docs/internals/safety-rules.md. The tests and transcripts that they
-// name without a full path are in test/raft.
+// name without a full path are in test/unit/raft.
 //
-// - raft-node.ts: role transitions and message dispatch. Start here, then read test/raft/transcripts/election.txt.
+// - raft-node.ts: role transitions and message dispatch. Start here, then read test/unit/raft/transcripts/election.txt.
 // - ready.ts: the output.
 // - hard-state.ts: the term and vote, and their durability.
 // - raft-log.ts: the log, as the index, term and size of each entry.

@@ -69,7 +69,7 @@ export class LeaderState {
     // commit index may advance to it.
     // It must advance now, because the leader sends no snapshot from before that entry, and a snapshot covers only
     // committed entries. Otherwise a quorum that depends on a follower that needs a snapshot could never form.
-    // Tested:  test/raft/safety-rules.test.ts
+    // Tested:  test/unit/raft/safety-rules.test.ts
     if (log.confs.firstIndex <= log.last) log.commitTo(log.confs.firstIndex);
     this.term = term;
     this.#config = config;
@@ -208,7 +208,7 @@ export class LeaderState {
   // Claim:   a leader that starts a change has every committed configuration, and changes never overlap.
   // Why:     once an entry of its own term is committed, the leader's commit index covers all earlier commits. If the
   //          latest configuration in its log is committed and not joint, no newer one can be committed elsewhere.
-  // Tested:  transcripts/members-rejected-changes.txt, members-new-leader.txt; test/kv/membership.test.ts
+  // Tested:  transcripts/members-rejected-changes.txt, members-new-leader.txt; test/unit/kv/membership.test.ts
   /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
   planConfChange(target: Members): Configuration | ConfChangeRejection {
     const { hasCommittedInTerm } = this;
@@ -309,7 +309,7 @@ export class LeaderState {
   // Why:     the leader only stops sending entries, which the follower cannot tell from lost messages. The follower
   //          thus lacks the snapshot's last entry, and installs the snapshot by the usual rule (`onSnapshot`).
   // Assumes: the caller cancels if the group cannot commit without this follower.
-  // Tested:  test/scenarios/consistency.test.ts
+  // Tested:  test/sim/scenarios/consistency.test.ts
   forceSnapshot(id: ReplicaId): void {
     const follower = this.#followers.get(id);
     if (follower === undefined) return;

@@ -13,7 +13,7 @@ const DEFERRED_BYTES_MAX = 64 * 1024;
 //          quorum, the two swap places.
 // Assumes: the multi-Raft layer calls `flushDeferred` soon after `hasDeferred` becomes true. Otherwise the next
 //          periodic heartbeat has the same effect.
-// Tested:  test/raft/thrifty.test.ts; test/scenarios/thrifty-replication.test.ts
+// Tested:  test/unit/raft/thrifty.test.ts; test/unit/scenarios/thrifty-replication.test.ts
 /**
  * Decides which followers' messages may be deferred. The followers that formed the last quorum receive messages
  * immediately. The others later receive many entries in one append, or many ReadIndex rounds in one heartbeat. This

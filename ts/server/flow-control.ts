@@ -84,7 +84,7 @@ export class FrameInbox {
    *
    * SAFETY: a bundle bypasses no permission, limit or pause.
    * Why:    it is split before all of them, and each of its frames takes the path of a frame that arrives alone.
-   * Tested: test/server/bundles.test.ts
+   * Tested: test/integration/server/bundles.test.ts
    *
    * @param bytes - Valid only during the call, so it is copied if it is queued.
    * @returns False if the queue is full. Frames are then lost, and the caller must close the connection.

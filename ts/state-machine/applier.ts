@@ -28,7 +28,7 @@ interface ApplierEvents {
 //          applied. If that batch was deleted, the snapshot is restored instead. The state counts as invalid from the
 //          start of a restore until a restore succeeds, and is never used again after `apply` has thrown.
 // Assumes: the newest batch is never deleted, so a gap is always detected (snapshotter.ts).
-// Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
+// Tested:  test/sim/state-machine/simulation.test.ts; test/unit/state-machine/snapshots.test.ts.
 /**
  * Applies the journal to the application's state machine. The journal is the sequence of committed command batches,
  * stored in this node's replicated key-value store (journal-store.ts). A batch's *position* is its number in that

@@ -146,7 +146,7 @@ export class StateMachineRuntime {
   // Claim:   a query observes every command that any node had applied when the query started.
   // Why:     such a command is committed, so a linearizable read of the journal's last position includes it. The query
   //          waits until the local state machine has reached that position.
-  // Tested:  test/state-machine/simulation.test.ts.
+  // Tested:  test/sim/state-machine/simulation.test.ts.
   async #read<T>(readState: () => T, options: QueryOptions | undefined): Promise<T> {
     assertOptionsObject(options);
     if (this.#createRejection !== null) throw this.#createRejection(undefined);

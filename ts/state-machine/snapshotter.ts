@@ -27,7 +27,7 @@ const STALL_TIMEOUT_MS = 60_000;
 //          only increases too. Only two things are deleted: chunks of snapshots that can never be current again, and
 //          batches that the predecessor includes. Both deletions are safe however late they are applied.
 // Assumes: `JournalStore.setCurrentSnapshot` is a conditional write.
-// Tested:  test/state-machine/simulation.test.ts; test/state-machine/snapshots.test.ts.
+// Tested:  test/sim/state-machine/simulation.test.ts; test/unit/state-machine/snapshots.test.ts.
 /**
  * Writes snapshots of the application's state machine to the replicated store, and deletes the data that they
  * supersede.

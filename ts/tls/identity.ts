@@ -7,7 +7,7 @@
 //          node gets that id or is rejected (ts/kv/auth/join.ts, ts/multiraft/membership/changes.ts). Ids are never
 //          reused, so the certificate of a removed node matches no member.
 // Assumes: the CA issues node names only to nodes of this cluster, and TLS is not optional.
-// Tested:  test/tls/peers.test.ts
+// Tested:  test/integration/tls/peers.test.ts
 import type { Socket } from 'node:net';
 import type { PeerCertificate, TLSSocket } from 'node:tls';
 

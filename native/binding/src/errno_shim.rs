@@ -20,7 +20,7 @@ const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 //          way.
 // Why:     `open` takes its mode as a variadic argument, which x86-64 and arm64 pass in the same
 //          register as the wrapper's named argument.
-// Tested:  the build fails if a symbol is missing; test/cluster/disk.test.ts exercises the
+// Tested:  the build fails if a symbol is missing; test/e2e/cluster/disk.test.ts exercises the
 //          wrappers.
 unsafe extern "C" {
     fn __real_open(path: *const c_char, flags: c_int, ...) -> c_int;

@@ -3,7 +3,8 @@
 //! with its name, its sample inputs and a *base allowance*: the memory that it may allocate
 //! regardless of the input's size.
 //!
-//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
+//! test/unit/fuzz/complete.test.ts requires this file to mention every decoder of the module.
+//! Covered
 //! indirectly: `json::decode`, `parse_number`, `parse_database` and `parse_set_options`, and
 //! `Field::parse` and `parse_operations` in bitmaps.rs.
 //!

@@ -4,7 +4,8 @@
 //! A `Decoder` is a fuzzer: a name, valid sample inputs, and a function that returns true if an
 //! input is accepted.
 //!
-//! test/fuzz/complete.test.ts requires this file to mention every decoder of the module. Covered
+//! test/unit/fuzz/complete.test.ts requires this file to mention every decoder of the module.
+//! Covered
 //! indirectly: `Header::decode`, `ChunkHeader::decode`, `decode_verified` and `Trailer::decode`.
 
 use std::path::Path;

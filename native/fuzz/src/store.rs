@@ -2,8 +2,8 @@
 //! store that receives arbitrary command batches, reads and snapshot rows. Each check returns true
 //! if it accepted its input.
 //!
-//! test/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The targets
-//! reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
+//! test/unit/fuzz/complete.test.ts reads this comment to check that every parser is fuzzed. The
+//! targets reach the following parsers. Files: change_log.rs, idempotency.rs, keys.rs, log_base.rs,
 //! pages.rs, redis.rs, rows.rs, sessions.rs, group_state.rs, payload.rs, page_hint.rs and
 //! page_reclamation.rs. Functions: Predecessor::decode, StoredValue::decode,
 //! parse_if_live, decode_session, decode_applied_batch, decode_applied, decode_row, decode_items,
@@ -309,7 +309,8 @@ fn sample_rows() -> Samples {
         .collect()
 }
 
-/// Reads rows of an incremental backup, each as `| type | key length | value length | key | value |`.
+/// Reads rows of an incremental backup, each as `| type | key length | value length | key | value
+/// |`.
 fn fuzz_increment(bytes: &mut [u8]) -> bool {
     let (mut reader, mut rest) = (IncrementReader::default(), &*bytes);
     while let Some(&[row_type, key_length, value_length]) = rest.split_off(..3) {

@@ -5,8 +5,8 @@
 //! A segment is one WAL file. It is a chain of checksummed frames, which hold records (log entries)
 //! and items (metadata); see `layout.rs`.
 //!
-//! test/fuzz/complete.test.ts requires this file to mention every decoding function of the WAL, and
-//! its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
+//! test/unit/fuzz/complete.test.ts requires this file to mention every decoding function of the
+//! WAL, and its file. These are covered indirectly: `FrameHeader::decode` (layout.rs),
 //! `GroupRepairState::decode` (repair_state.rs) and `Item::decode`. `parse_submission` is
 //! `submit::parse`.
 

@@ -5,11 +5,11 @@
 // Why:     the record is written only after all its prefixes were found empty. It is written before the first key and
 //          deleted after the last, so it also describes the keys of a killed run. The cleanup deletes single keys that
 //          consist of a recorded prefix and a number of the recorded length, and never a range.
-//          A run whose record was replaced or deleted while it had lost the lock is *displaced*. It deletes nothing, and
-//          describes its keys in a separate record, for a later holder of the lock.
+//          A run whose record was replaced or deleted while it had lost the lock is *displaced*. It deletes nothing,
+//          and describes its keys in a separate record, for a later holder of the lock.
 // Assumes: no other client creates such keys while a record exists or a run is alive. Requests are not fenced, so a
 //          paused run still sends some after it resumes, until it has read the record.
-// Tested:  test/cli/bench-safety.test.ts
+// Tested:  test/integration/cli/bench-safety.test.ts
 import { randomUUID } from 'node:crypto';
 import { hostname } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -7,7 +7,7 @@
 // Assumes: this process is not paused, and the command's processes stay in their group and accept its signals. Another
 //          holder can start before a lost lock is noticed; only the fencing token protects against that.
 //          The watchdog needs /bin/sh. Without it, the command keeps running if this process dies.
-// Tested:  test/cli/lock.test.ts
+// Tested:  test/integration/cli/lock.test.ts
 import { once } from 'node:events';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';

@@ -5,7 +5,7 @@
 // Claim:   every key that is overwritten or deleted still has the revision that the scan returned, and is not a lock.
 // Why:     the scan omits locks, and each write is conditional on the scanned revision, or on the key being absent.
 //          Acquiring a lock gives its key a new revision.
-// Tested:  test/cli/restore-prefix.test.ts
+// Tested:  test/integration/cli/restore-prefix.test.ts
 import { type Bytes, compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { groupsOf } from '../../client/collections/elements.js';

@@ -196,7 +196,7 @@ export class CrossShardReads {
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
   // Assumes: a key never has the same revision twice, and a missing key has an absence token that changes with every
   //          write (store/read/row_cache.rs). A key that a transaction has locked gets version 0.
-  // Tested:  test/scenarios/shards/get-many.test.ts
+  // Tested:  test/unit/scenarios/shards/get-many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
     const startedAt = this.#turn.now();

@@ -10,7 +10,7 @@
 // Why:     the shard records the run as halted, and postpones its later requests in the same session too
 //          (store/apply/halted_runs.rs). A request that takes another session or route, for example after a split,
 //          first waits for the earlier responses. No request leaves a queue once its run is known to be halted.
-// Tested:  test/redis/requests.test.ts
+// Tested:  test/integration/redis/requests.test.ts
 import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { generateSessionSecret } from '../../proto/command-batch.js';

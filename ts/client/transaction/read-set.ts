@@ -5,7 +5,7 @@
 // Why:     an equal revision means an equal value, and revision 0 means an absent key. A scan records the revision of
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
-// Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.
+// Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { type Bytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';

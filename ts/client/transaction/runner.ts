@@ -3,8 +3,9 @@
 //
 // SAFETY: a transaction takes effect at most once, at one instant between its call and its result.
 // Why:     an attempt writes only in its commit, which also validates its reads (read-set.ts). Another attempt starts
-//          only if the commit reported a failed condition or a retryable error, both of which mean that it wrote nothing.
-// Tested:  test/scenarios/callback-transactions.test.ts, and the simulator's history checker.
+//          only if the commit reported a failed condition or a retryable error, both of which mean that it wrote
+//          nothing.
+// Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

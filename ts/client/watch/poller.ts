@@ -9,7 +9,7 @@
 //          that cursor reaches a shard split in the change log, after all earlier changes were delivered.
 // Assumes: a replica rejects a position if any later change has been discarded
 //          (native/core/src/store/watch/change_log.rs).
-// Tested:  test/scenarios/watch.test.ts
+// Tested:  test/sim/scenarios/watch.test.ts
 
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

@@ -16,7 +16,7 @@
 //          write are recorded.
 // Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
 //          write is routed while the queue `isOutdated`.
-// Tested:  test/client/large-deletions.test.ts, test/client/shards-random.test.ts
+// Tested:  test/unit/client/large-deletions.test.ts, test/unit/client/shards-random.test.ts
 import { type Bytes, compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';

@@ -15,7 +15,7 @@
 //          never regains them, so no copy can be applied after that response either.
 // Assumes: a node's `not-applied` response is final for the copy that it answers (docs/internals/protocol.md,
 //          "Errors").
-// Tested:  test/client/exactly-once.test.ts, against a model of the log with lost, duplicated and delayed copies.
+// Tested:  test/unit/client/exactly-once.test.ts, against a model of the log with lost, duplicated and delayed copies.
 //
 // Ordering: a new session is used only when no caller is waiting for a batch of a retired session.
 //

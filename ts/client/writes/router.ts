@@ -16,7 +16,7 @@
 //          writes. Likewise, a deleteRange that takes several steps holds back later writes (dependency-queue.ts).
 // Assumes: shards split but never merge. A batch that is rejected with ERAFT_WRONG_SHARD was not applied in that group
 //          and never will be (docs/internals/protocol.md, "Shards").
-// Tested:  test/client/shards-random.test.ts, against groups that split at random times.
+// Tested:  test/unit/client/shards-random.test.ts, against groups that split at random times.
 //
 // SAFETY: writes to one key are applied in call order, even if they use different pipelines.
 // Claim:   a write enters a pipeline only if every earlier write to one of its keys has received a response or is in
@@ -24,7 +24,7 @@
 // Why:     the dependency queue tracks all writes outside the plain pipelines, by key or range. Plain writes are too
 //          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
 //          received a response.
-// Tested:  test/scenarios/shards/transaction-order.test.ts
+// Tested:  test/unit/scenarios/shards/transaction-order.test.ts
 import { COMMAND } from '../../proto/command-batch.js';
 import type { PendingCalls, Turn } from '../call.js';
 import type { Command } from '../options.js';

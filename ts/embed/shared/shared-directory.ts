@@ -10,7 +10,7 @@
 //          timeout.
 // Assumes: the directory still contains the same store. So a new owner never creates one, and a changed cluster id
 //          fails the Store.
-// Tested:  test/embed/shared.test.ts, test/embed/shared-processes.test.ts
+// Tested:  test/integration/embed/shared.test.ts, test/integration/embed/shared-processes.test.ts
 import { EventEmitter } from 'node:events';
 import { resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';

@@ -5,7 +5,7 @@
 // Claim:   the socket of a live owner is never deleted by another process.
 // Why:     the file is created and deleted only under the data directory's lock, which the operating system releases
 //          when its process exits.
-// Tested:  test/embed/shared-processes.test.ts
+// Tested:  test/integration/embed/shared-processes.test.ts
 import { once } from 'node:events';
 import { chmod, mkdir, mkdtemp, rm, symlink, unlink } from 'node:fs/promises';
 import { connect, createServer, type Socket } from 'node:net';

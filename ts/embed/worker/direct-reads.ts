@@ -1,11 +1,12 @@
 // Synchronous reads on the application's thread, from the storage of a node that runs in a worker.
 //
 // SAFETY: a thread other than the node's serves reads.
-// Claim:   a linearizable read sees every acknowledged write, and no read starts on a replica that the node has revoked.
+// Claim:   a linearizable read sees every acknowledged write, and no read starts on a replica that the node has
+//          revoked.
 // Why:     a linearizable read needs a read lease. The storage engine checks it, and ends it if the worker exits. The
 //          worker changes the version in shared memory before it sends new routes, so the old ones are unusable even
 //          while this thread receives no messages. The state machine reports a miss for a key that a split has moved.
-// Tested:  test/embed/worker.test.ts
+// Tested:  test/integration/embed/worker.test.ts
 import type { Bytes } from '../../base/bytes.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import { type CachedValue, ValueLookup } from '../../kv/reads/value-lookup.js';

@@ -29,7 +29,7 @@ interface AutopilotDeps {
 //          and caught up, and the old one stays a member with its data. A removed learner was never part of a quorum,
 //          and holds no shard.
 // Assumes: a step is planned again just before it is proposed (`isWanted`), because it may have waited in the queue.
-// Tested:  test/scenarios/autopilot.test.ts, and the simulator's invariant VoteMovesAreJustified
+// Tested:  test/unit/scenarios/autopilot.test.ts, and the simulator's invariant VoteMovesAreJustified
 /**
  * Maintains the members of the meta group, like Consul's autopilot. It moves the vote of a lost voter to a learner,
  * spreads the votes over machines and zones, and removes learners whose join was abandoned. It runs on the meta group's

@@ -8,7 +8,7 @@
 // Limits:  a partitioned node may miss a revocation, which then does not report success (see user-refresher.ts). With
 //          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
 //          that recently.
-// Tested:  test/auth
+// Tested:  test/integration/auth
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

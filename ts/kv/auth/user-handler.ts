@@ -67,7 +67,7 @@ interface UserHandlerDeps {
  * Why:     the table is replaced by a compare-and-swap on its revision, and it lists the ids of its recent changes. The
  *          caller's rights are checked against the table version that is being replaced, so a removed user cannot make
  *          further changes.
- * Tested:  test/auth/cluster.test.ts
+ * Tested:  test/integration/auth/cluster.test.ts
  */
 export class UserHandler {
   readonly access: AccessControl;

@@ -37,7 +37,7 @@ interface UserRefresherDeps {
  *          restart loads that table or a newer one. A node that joins later loads no table from its store until it has
  *          applied the configuration that added it, which follows the revocation in the log.
  * Assumes: the data directory is not replaced by an older copy.
- * Tested:  test/auth/cluster.test.ts
+ * Tested:  test/integration/auth/cluster.test.ts
  */
 export class UserRefresher {
   readonly #deps: UserRefresherDeps;
@@ -160,7 +160,8 @@ export class UserRefresher {
 
   /**
    * Loads a table once it is durable, so that a crash cannot bring back an older one. If the disk is full, stalled or
-   * too slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked access.
+   * too slow, the table is loaded without that guarantee, because the node would otherwise keep granting revoked
+   * access.
    */
   async loadIfNewer({ revision, table }: VersionedUserTable): Promise<void> {
     if (revision <= this.#revision) return;

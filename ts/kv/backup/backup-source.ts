@@ -52,11 +52,12 @@ interface BackupSourceDeps {
  * SAFETY: a backup contains each key once, and every write that was acknowledged before the backup was requested.
  * Claim:   a backup is a point-in-time copy of the store, on any node, even while shards split, move or change leaders.
  * Why:     a split store is read from a cross-shard snapshot of all keys and of the meta group
- *          (cross-shard-snapshot/coordinator-state.ts). For an unsplit store, a linearizable scan returns the revision that
- *          the leader has applied. The snapshot starts once the local replica has applied that revision, and is
+ *          (cross-shard-snapshot/coordinator-state.ts). For an unsplit store, a linearizable scan returns the revision
+ *          that the leader has applied. The snapshot starts once the local replica has applied that revision, and is
  *          accepted as the whole backup only if its header shows that it has all keys.
  * Limit:   while the meta group has no leader, the users and idempotency keys come from this node's replica.
- * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cross-shard-snapshots.test.ts
+ * Tested:  test/unit/kv/backups.test.ts, test/unit/kv/shard-backups.test.ts,
+ *          test/sim/scenarios/shards/cross-shard-snapshots.test.ts
  */
 export class BackupSource {
   readonly #deps: BackupSourceDeps;

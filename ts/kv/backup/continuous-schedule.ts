@@ -62,7 +62,7 @@ export interface BackupScheduleDeps {
  * Claim:   an incremental backup has exactly the changes since the point that it names as its predecessor.
  * Why:     the name and the change-log positions come from one value, `#previous`, which was captured before the new
  *          point. Two writers, or an upload that succeeds after it was given up, only make the chain branch.
- * Tested:  test/kv/backup-schedule.test.ts, test/simulation/continuous-backup-workload.ts
+ * Tested:  test/sim/kv/backup-schedule.test.ts, test/simulation/continuous-backup-workload.ts
  */
 export class BackupSchedule {
   readonly #deps: BackupScheduleDeps;

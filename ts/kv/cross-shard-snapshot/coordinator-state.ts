@@ -82,7 +82,7 @@ export function startPinning(id: number, plan: SnapshotPlan): Transition {
 //          keys lack, and the resolve step adds them. Only locks on keys that no caller reads are left out.
 // Assumes: validation starts only after all groups are pinned. Clocks do not matter: a write barrier that times out
 //          early invalidates the snapshot.
-// Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/scenarios/shards
+// Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/sim/scenarios
 export function transition(id: number, state: ActiveState, event: CoordinatorEvent): Transition {
   if (event.type === 'failed') return fail(state, event.error);
   const { replies } = event;
@@ -129,7 +129,7 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
 // Why:     the probe was a linearizable read, and the pinned state is at least as new. A transaction holds a lock in
 //          the shard from before its commit until its last write is applied there, and the pinned state has no lock
 //          on those keys.
-// Tested:  test/scenarios/shards/snapshots-beside-transactions.test.ts
+// Tested:  test/sim/scenarios/shards/snapshots-beside-transactions.test.ts
 function tryWithoutBarrier(id: number, plan: SnapshotPlan): Transition {
   const [shard] = plan.shards;
   if (shard === undefined || plan.nodeByGroup.size > 1) return [{ phase: 'needsBarrier', plan }];

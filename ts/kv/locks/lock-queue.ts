@@ -15,7 +15,7 @@
 // Assumes: the coordinators are available, and keep their leaders. The queue moves: a request that sees no lock ahead
 //          of it released within its time limit (`lockWaitMs`, blocked-requests.ts) is rejected, and its retry is the
 //          youngest request. Clock skew only changes which request counts as older.
-// Tested:  test/scenarios/shards/lock-contention.test.ts
+// Tested:  test/sim/scenarios/shards/lock-contention.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
 import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';

@@ -81,7 +81,7 @@ export class CachedReads {
 //          only through a response or a read from this node. The state machine's cached read either reflects all
 //          acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a split
 //          has moved.
-// Tested:  test/embed/cached-reads.test.ts
+// Tested:  test/integration/embed/cached-reads.test.ts
 function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
     // An established leader has applied the no-op entry of its term.

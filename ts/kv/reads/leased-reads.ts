@@ -43,7 +43,7 @@ export class LeasedReads {
    * Claim:   if this returns true, no entry after the replica's commit index is committed.
    * Why:     a later leader commits nothing while the lease is usable (rules 5 and 6), and an established leader has
    *          committed the entries of all earlier terms.
-   * Tested:  test/kv/leased-reads.test.ts
+   * Tested:  test/unit/kv/leased-reads.test.ts
    */
   confirmsCommitIndex(): boolean {
     const { lease, isEstablishedLeader, groupId } = this.#replica;

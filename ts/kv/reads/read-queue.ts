@@ -56,7 +56,7 @@ interface ReadQueueDeps {
  *          run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
  *          between, the result would still be correct. The read is rejected anyway, so that the argument does not
  *          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
- * Tested:  test/kv/linearizable.test.ts
+ * Tested:  test/unit/kv/linearizable.test.ts
  */
 export class ReadQueue {
   readonly #deps: ReadQueueDeps;
@@ -258,7 +258,7 @@ export class ReadQueue {
    *          next expiry is that of the executed state, where the keys have the same TTLs, because only committed
    *          entries are executed. A no-op entry can add downtime to the expiry clock, so all reads wait for one.
    * Assumes: clients do not take the revision of a whole `ReadResult` for the shard's latest revision.
-   * Tested:  test/kv/reads-during-deletion.test.ts
+   * Tested:  test/unit/kv/reads-during-deletion.test.ts
    */
   #serveUnaffectedReads(): void {
     const { appliedIndex: applied, groupId, commitIndex, logTime, isEstablishedLeader } = this.#replica;

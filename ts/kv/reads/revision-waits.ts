@@ -179,7 +179,7 @@ export class RevisionWaits {
   // Claim:   the read still sees every write to its keys that was acknowledged before it arrived.
   // Why:     it waits for the revision returned by a linearizable probe. The probe is sent after the read arrived, and
   //          covers all keys of the local replica.
-  // Tested:  test/scenarios/shards/revisions.test.ts
+  // Tested:  test/unit/scenarios/shards/revisions.test.ts
   #probeLeader(): void {
     if (this.#isProbing || this.#unprobed.length === 0) return;
     const { stateMachine, cluster } = this.#deps;

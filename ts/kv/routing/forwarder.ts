@@ -59,7 +59,7 @@ export interface ForwarderDeps {
  *          process. An id is discarded when its connection breaks.
  * Assumes: a peer connection belongs to a pair of processes, not a pair of node ids, so the network layer already drops
  *          a response to a process that has exited.
- * Tested:  test/kv/stale-response.test.ts
+ * Tested:  test/unit/kv/stale-response.test.ts
  */
 export class Forwarder {
   readonly #deps: ForwarderDeps;

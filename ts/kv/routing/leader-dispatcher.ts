@@ -39,7 +39,7 @@ interface LeaderDispatcherDeps {
  * Why:     a forwarded request is rejected instead of forwarded again, with two exceptions. First, a replica that
  *          transferred its leadership in the previous term forwards it to the current leader, so each such hop leads to
  *          a later term. Second, a request that came from a node without a replica may take one extra hop.
- * Tested:  test/kv/leadership-transfer.test.ts
+ * Tested:  test/unit/kv/leadership-transfer.test.ts
  */
 export class LeaderDispatcher {
   readonly #deps: LeaderDispatcherDeps;

@@ -145,7 +145,7 @@ export class Router implements Rejector {
    * Limits:  passing this check does not prove that the shard owns the keys, which is checked again on execution. A
    *          rejection does not prove that an earlier attempt of the same write had no effect. So a client that retries
    *          a write with an unknown outcome omits the neighbor, which skips this check.
-   * Tested:  test/scenarios/shards/stale-shard-map.test.ts
+   * Tested:  test/unit/scenarios/shards/stale-shard-map.test.ts
    */
   rejectIfStaleRoute(frame: Uint8Array, pending: PendingRequest): boolean {
     if (!this.#deps.cluster.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;

@@ -46,7 +46,7 @@ interface SizeSplitCheckDeps extends MeasureSpanDeps {
  * Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
  *          measured.
  * Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
- * Tested:  test/scenarios/shards/auto-split.test.ts
+ * Tested:  test/sim/scenarios/shards/auto-split.test.ts
  */
 export class SizeSplitCheck {
   readonly #deps: SizeSplitCheckDeps;

@@ -108,7 +108,7 @@ interface ShardKeys {
 //          (`Coordinator.#dispatch`). A decide step from an earlier term was proposed before this attempt began, so it
 //          cannot be for this lock. A decide step in this term goes through `requestAbort`, which either rejects the
 //          step or causes the read set to be dropped.
-// Tested:  test/kv/txn-protocol.test.ts, test/scenarios/shards/transactions.test.ts
+// Tested:  test/unit/kv/txn-protocol.test.ts, test/unit/scenarios/shards/transactions.test.ts
 /**
  * One attempt to lock the keys of the queued transactions, and propose them together. It queues in all shards at once.
  * If an older request needs one of its locks, it is *wounded*: it releases its keys in that shard and queues for them
@@ -290,7 +290,7 @@ export function abortResolution({ name, firstKey }: TxnLock): Resolution {
 // Why:     a shard accepts a resolve step only if it has the key that the step names. It returns the end of its range
 //          as of that log entry, and the next resolve step names that end key. So if the shard split before the step,
 //          the next step reaches the new shard. If it splits after the step, the new shard inherits the applied writes.
-// Tested:  test/kv/txn-protocol.test.ts, test/scenarios/shards/transactions.test.ts
+// Tested:  test/unit/kv/txn-protocol.test.ts, test/unit/scenarios/shards/transactions.test.ts
 /** Returns the next state, given the result of the step that `current` waits for. */
 export function advanceResolution(lock: TxnLock, current: OpenResolution, result: StepResult): Resolution {
   if (typeof result === 'string') return { state: 'failed' };

@@ -5,7 +5,7 @@
 // Claim:   a lock is resolved soon after both its participant and its coordinator have a leader.
 // Why:     the lock is recorded in both logs. Each leader checks for locks at the start of its term, and periodically
 //          while any exist, and resolves the old ones. No client is involved.
-// Tested:  test/scenarios/shards/transactions.test.ts
+// Tested:  test/unit/scenarios/shards/transactions.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock, Random, Timer } from '../../base/clock.js';

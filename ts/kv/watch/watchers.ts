@@ -29,7 +29,7 @@ interface Cohort {
  * Why:     a cohort starts to advance only where the page or a change begins exactly at its position. From there
  *          every change is looked up, and a matching watcher leaves the cohort before that change.
  * Assumes: the page contains the changes of every key, and of every kind that a watcher can receive.
- * Tested:  test/kv/watchers.test.ts
+ * Tested:  test/unit/kv/watchers.test.ts
  */
 export class WatcherSet {
   /** Keyed by position. */

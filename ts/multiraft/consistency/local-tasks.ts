@@ -111,7 +111,7 @@ export class LocalTasks {
   // Claim:   a reported digest describes the state after exactly the entry at `index`.
   // Why:     `startDigest` returns the applied index that is stored in the RocksDB snapshot which it has pinned. If the
   //          replica has passed the index, it reports a problem instead of a digest.
-  // Tested:  test/scenarios/consistency.test.ts; the simulator's NoFalseDivergence invariant.
+  // Tested:  test/sim/scenarios/consistency.test.ts; the simulator's NoFalseDivergence invariant.
   #awaitIndex(task: Task): void {
     const { group, index, isUrgent } = task.request;
     // The applier stops only for the duration of the callback.

@@ -73,11 +73,13 @@ export class Procedure {
   }
 
   // SAFETY: the group may split or change its members between a comparison and its verdict.
-  // Claim:   a verdict applies to the members and the keys that were compared, so no split lets diverged data escape it.
+  // Claim:   a verdict applies to the members and the keys that were compared, so no split lets diverged data escape
+  //          it.
   // Why:     the verdict is proposed only if no split or configuration has followed the start of the comparison.
-  //          Otherwise the check starts again. A later split copies the verdict to the child (`childConf`). The child of
-  //          an earlier split has inherited the time of the previous check, so its own check is due as the parent's was.
-  // Tested:  test/scenarios/consistency.test.ts
+  //          Otherwise the check starts again. A later split copies the verdict to the child (`childConf`). The child
+  //          of an earlier split has inherited the time of the previous check, so its own check is due as the parent's
+  //          was.
+  // Tested:  test/sim/scenarios/consistency.test.ts
   /** Returns undefined if the group has changed during the check. */
   *#tryCheck(): Steps<ShardCheck | undefined> {
     const replica = this.#replica;
@@ -125,7 +127,7 @@ export class Procedure {
   // SAFETY: a rebuild copies the leader's data, so it could give wrong data a quorum.
   // Claim:   the source is the node that the operator named, or a leader whose data another replica has just confirmed.
   // Why:     the rebuild starts with a check, and every new leader starts it again, with the same `from`.
-  // Tested:  test/scenarios/consistency.test.ts
+  // Tested:  test/sim/scenarios/consistency.test.ts
   /**
    * Checks the group, keeps the data of the replica on `node` in a file, replaces it with a snapshot of the leader's,
    * and checks the group again. Only that check returns the replica to service. A replica that has not diverged is left

@@ -19,7 +19,7 @@ export interface Comparison {
 // Why:     the marks change only if a quorum reports the same digest, and the members of that quorum are unmarked. A
 //          missing digest is not a value: that member keeps the state that it had. A marked member counts towards the
 //          quorum only if every unmarked member reports that digest, in which case no mark is added.
-// Tested:  test/multiraft/verdict.test.ts
+// Tested:  test/unit/multiraft/verdict.test.ts
 /** Returns a group's verdict after a comparison of its members. */
 export function nextVerdict(previous: Verdict, { digests, conf, startedAtMs }: Comparison): Verdict {
   const reported = [...digests].filter(([, digest]) => digest !== undefined);

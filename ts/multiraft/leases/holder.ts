@@ -29,12 +29,12 @@ interface LeaseHolderOptions {
 // SAFETY: a holder answers reads without asking the leader.
 // Claim:   while `isHeld` is true, every committed entry is in the local log.
 // Why:     the log has the leader's entries up to the grant (rule 4). That leader commits no later entry without this
-//          replica until a full duration after the grant (rule 3). A later leader was elected after the request was sent
-//          (rule 1), and waits for a full duration or a response from this replica (rule 5). The lease ends before
+//          replica until a full duration after the grant (rule 3). A later leader was elected after the request was
+//          sent (rule 1), and waits for a full duration or a response from this replica (rule 5). The lease ends before
 //          either (rules 2 and 6), and before a configuration can commit that would shorten that wait (rule 7).
 // Assumes: the lease clock runs at least `USABLE_FRACTION` as fast as any leader's clock, and the replica calls
 //          `endIfInvalid` before it handles each `Ready`.
-// Tested:  test/scenarios/read-leases.test.ts
+// Tested:  test/unit/scenarios/read-leases.test.ts
 /** Acquires and renews the read lease of one replica for as long as reads use it. */
 export class LeaseHolder {
   readonly #options: LeaseHolderOptions;
@@ -59,8 +59,8 @@ export class LeaseHolder {
   }
 
   /**
-   * An estimate of the leader's current log time, or 0 without a lease. A follower's own estimate counts from the arrival
-   * of its last entry, and so lags after a restart.
+   * An estimate of the leader's current log time, or 0 without a lease. A follower's own estimate counts from the
+   * arrival of its last entry, and so lags after a restart.
    */
   get leaderLogTime(): number {
     return this.#current === undefined ? 0 : Math.floor(this.#options.clock.now() + this.#logTimeOffset);

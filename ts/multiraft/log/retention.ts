@@ -49,7 +49,8 @@ export interface RetentionInput {
  *          entries after a snapshot in transfer are kept until its follower has caught up, as long as the log stays
  *          within `logLimitFactor` times the limit. Beyond that, the follower starts over with a newer snapshot.
  * Assumes: `raft.compactionLimit` is correct. The storage engine also refuses to pass the flushed index.
- * Tested:  test/multiraft/retention.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/disk-usage.test.ts
+ * Tested:  test/unit/multiraft/retention.test.ts, test/sim/kv/snapshots.test.ts,
+ *          test/sim/scenarios/shards/disk-usage.test.ts
  */
 export function compactionIndex({
   raft,

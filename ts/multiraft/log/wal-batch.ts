@@ -24,7 +24,7 @@ export interface WalWrite {
 // Why:     the WAL accepts or refuses a submission as a whole, and reports its sequence number once all of it is
 //          durable. A write gets that number only if it was part of an accepted submission.
 // Assumes: a batch has at most one write per group, and is submitted before that group's next write.
-// Tested:  test/multiraft/wal-batch.test.ts
+// Tested:  test/unit/multiraft/wal-batch.test.ts
 /**
  * Submits writes to the WAL. The small writes of all groups cross the native boundary in one call. If a write has no
  * `walSeq` after `flush`, its replica calls `submitAlone`.

@@ -208,7 +208,7 @@ export class Admission {
   //          of the first one in the log, which is the first entry ever committed. All nodes therefore agree, also
   //          after crashes and snapshots. A cluster restored from a backup takes the bytes of its own first leader.
   // Assumes: the id is not revealed before that entry is applied, and only committed entries are applied.
-  // Tested:  test/kv/cluster-id.test.ts
+  // Tested:  test/unit/kv/cluster-id.test.ts
   /** Reads the cluster id from the state machine, unless it is already known. */
   loadClusterId(): void {
     const { membership } = this;
@@ -298,7 +298,7 @@ export class Admission {
   //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
   // Assumes: a member can reach it in that time. Otherwise it looks like a new node, and only the `mustExist` option,
   //          which refuses an empty directory, protects it (docs/how-to/operate/add-remove-nodes.md).
-  // Tested:  test/kv/membership-races.test.ts
+  // Tested:  test/unit/kv/membership-races.test.ts
   /**
    * True if this node is about to bootstrap a single-node cluster, but may be a wiped member of a larger one. That is
    * possible only if it has a peer address, at which other nodes could have joined it.
@@ -516,7 +516,7 @@ export class Admission {
   // Assumes: the reporting peer has completed the handshake, or else any process at its address could disable this
   //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
   //          never be run (docs/how-to/operate/backup.md).
-  // Tested:  test/kv/duplicate-node.test.ts
+  // Tested:  test/unit/kv/duplicate-node.test.ts
   #updateDuplicateNodeState(): void {
     const { duplicateNodeWarning } = this.#peerTable;
     if (duplicateNodeWarning === this.#duplicateNodeWarning) return;

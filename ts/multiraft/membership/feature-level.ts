@@ -13,7 +13,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 //          it receives the entry (ts/multiraft/log/log-tail.ts). Once the entry commits, connections to older versions
 //          are closed (ts/multiraft/membership/admission.ts).
 // Assumes: a leader uses a level's features only after the entry has committed, so they follow that entry in every log.
-// Tested:  test/kv/upgrades.test.ts
+// Tested:  test/sim/kv/upgrades.test.ts
 /**
  * Returns the highest level that this leader and all members support, but never less than the current level.
  *

@@ -45,7 +45,8 @@ const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 //
 // Assumes: the hello is the first message on a connection, and incarnations are not reported to a node with a different
 //          directory id.
-// Tested:  test/multiraft/incarnations.test.ts, test/embed/data-dir.test.ts, and the simulator's rollback faults
+// Tested:  test/unit/multiraft/incarnations.test.ts, test/integration/embed/data-dir.test.ts, and the simulator's
+//          rollback faults
 //
 // A rollback is not detected in the following cases, so copies must never be used (docs/how-to/operate/backup.md):
 // - All peers that saw a later incarnation are down, or there are none.

@@ -77,7 +77,7 @@ export interface MembershipInit {
 // Assumes: a peer confirms only directory ids that are durable (`durableDirectoryIdOf`). A directory id that
 //          contradicts the recorded one is refused in the handshake (ts/transport/handshake.ts), so no message of that
 //          node reaches a Raft core.
-// Tested:  test/multiraft/membership.test.ts, test/kv/wiped-disk.test.ts
+// Tested:  test/unit/multiraft/membership.test.ts, test/unit/kv/wiped-disk.test.ts
 export class Membership {
   readonly id: ReplicaId;
   readonly directoryId: DirectoryId;

@@ -27,7 +27,7 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
 // terms account for the votes that they granted it before.
 //
 // Assumes: ids are never reused (ts/multiraft/membership/changes.ts).
-// Tested:  test/multiraft/repair.test.ts
+// Tested:  test/unit/multiraft/repair.test.ts
 //
 // SAFETY: several nodes are under repair at once. They must not wait for each other, although none of them can vouch
 // for its own term. An *intact quorum* is a set of peers whose logs are intact. For each of these peers, the set must
@@ -57,7 +57,7 @@ type Voters = Pick<PeerHello, 'voters' | 'outgoing'>;
 // responded, they may elect the peer with the help of this node's forgotten vote, and the peer may then lose its log.
 //
 // Assumes: a configuration change starts only after the previous one is committed (ts/raft/leader.ts).
-// Tested:  test/multiraft/repair.test.ts, test/kv/log-repair.test.ts
+// Tested:  test/unit/multiraft/repair.test.ts, test/unit/kv/log-repair.test.ts
 /**
  * Collects the current terms of the peers for a node that has lost part of its log (see repair.ts), and tracks which
  * peers have yet to respond. A peer responds with its hello, the handshake message of a connection.

@@ -46,7 +46,7 @@ export type RepairPhase = 'intact' | 'collectingTerms' | 'catchingUp' | 'persist
 //          under repair themselves count only as recovery-quorum.ts describes. The log stays marked as damaged on disk
 //          until the new term and vote are durable. A single node has no peers to repair from, and refuses to open
 //          instead.
-// Tested:  test/multiraft/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
+// Tested:  test/unit/multiraft/repair.test.ts, test/unit/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
   /** Collects the peers' terms, and decides when enough peers have responded. */
   readonly #recoveryQuorum: RecoveryQuorum;

@@ -31,7 +31,7 @@ interface FollowerState {
  *          ten ticks.
  * Assumes: every append and heartbeat carries the latest commit index, so a message that supersedes the delayed one
  *          loses no information.
- * Tested:  test/multiraft/commit-piggyback.test.ts
+ * Tested:  test/unit/multiraft/commit-piggyback.test.ts
  */
 export class CommitPiggyback {
   readonly #timer: CoalescingTimer;

@@ -45,7 +45,7 @@ type Leader = Pick<RaftNode, 'hasDeferred' | 'flushDeferred' | 'awaitsQuorum' | 
 //          consecutive expiries is sent to all followers. A pending ReadIndex round goes to all followers at the next
 //          expiry if every entry is committed, and otherwise with the uncommitted entries.
 // Assumes: `schedule` is called after each Ready.
-// Tested:  test/multiraft/deferred-followers.test.ts
+// Tested:  test/unit/multiraft/deferred-followers.test.ts
 /** Decides when the leader of one group sends to its deferred followers. */
 export class DeferredFlush {
   readonly #raft: Leader;

@@ -204,7 +204,7 @@ export class Outbox {
   //          and terms. During the read, the replica may lose leadership, have its log overwritten and be elected
   //          again. The append is therefore dropped unless role, term and log epoch are unchanged.
   // Assumes: Raft retransmits dropped appends (`onSendFailed` makes the leader probe).
-  // Tested:  test/multiraft/outbox.test.ts, test/kv/faults.test.ts
+  // Tested:  test/unit/multiraft/outbox.test.ts, test/unit/kv/faults.test.ts
   #readFromDisk(queue: PeerQueue, source: AppendSource, append: Append): void {
     const laterAppends = queue.awaitingDisk.get(source) ?? [];
     queue.awaitingDisk.set(source, laterAppends);

@@ -48,7 +48,7 @@ export interface PartitionDetectorOptions {
 //          with a higher count than another has a broken link, and transfers its leaderships. Leadership cannot cycle,
 //          because each transfer goes to a node with a lower count, and leader balancing avoids nodes with a broken
 //          link.
-// Tested:  test/scenarios/shards/partial-partition.test.ts
+// Tested:  test/sim/scenarios/shards/partial-partition.test.ts
 /** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
 export class PartitionDetector {
   readonly #flapDetector = new FlapDetector();

@@ -26,7 +26,7 @@ export interface SlowLeaderDetectorOptions {
 // Why:     each transfer divides the time to reach a quorum by at least four, and a slow link counts as slow for five
 //          more minutes. The placement controller applies the same rule. A voter that would itself give up leadership,
 //          because of its disk or a broken link, is not chosen.
-// Tested:  test/scenarios/shards/slow-network.test.ts
+// Tested:  test/sim/scenarios/shards/slow-network.test.ts
 /** Gives up the leaderships for which this node's links are too slow. */
 export class SlowLeaderDetector {
   readonly #options: SlowLeaderDetectorOptions;

@@ -13,7 +13,7 @@ const TERM_JUMP_MAX = 2 ** 32;
 // Assumes: the clock is monotonic. The downtime before a start is unknown, so each process start allows a jump of
 //          `TERM_JUMP_MAX`. An attacker with peer credentials would need two million restarts to exhaust the 2^53
 //          terms.
-// Tested:  test/multiraft/term-guard.test.ts, test/kv/hostile-peer.test.ts
+// Tested:  test/unit/multiraft/term-guard.test.ts, test/unit/kv/hostile-peer.test.ts
 /** Bounds how far a group's term can have risen, using a token bucket that refills by one term per millisecond. */
 export class TermGuard {
   readonly #clock: Clock;

@@ -53,7 +53,7 @@ const UNKNOWN: TimeBounds = { earliest: 0, latest: Number.POSITIVE_INFINITY };
 //          has passed here. Of this node's monotonic and wall clock, the slower one measures that time for the lower
 //          bound, and the faster one for the upper bound.
 // Assumes: the monotonic or the wall clock of this node has run correctly since the reading was requested.
-// Tested:  test/scenarios/downtime.test.ts; NoEarlyExpiry in the simulator
+// Tested:  test/sim/scenarios/downtime.test.ts; NoEarlyExpiry in the simulator
 /**
  * Reads the wall clocks of the other nodes once per second (Cristian's algorithm), and derives the Unix time from them.
  * Every decision that depends on the time of day gets it from here.

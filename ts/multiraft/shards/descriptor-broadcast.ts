@@ -180,7 +180,7 @@ export class DescriptorBroadcast {
   //          replies with per-bucket digests, and receives the descriptors of the buckets that differ. Both nodes merge
   //          descriptors by the same rule (ts/placement/merge-descriptors.ts), so they converge.
   // Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
-  // Tested:  test/scenarios/shards/anti-entropy.test.ts, test/placement/shard-map-cache.test.ts
+  // Tested:  test/unit/scenarios/shards/anti-entropy.test.ts, test/unit/placement/shard-map-cache.test.ts
   /**
    * Sends the digest of the whole shard map to all peers, if it is due. A node that knows only the meta group sends
    * nothing: either there are no other shards yet, or a peer that knows of them starts the exchange.

@@ -72,7 +72,7 @@ const NO_KEY = new Uint8Array(0);
  *          of that group with an id up to the tombstone's is created again. Members send removal notices only for ids
  *          that a committed configuration has dropped, and ids are not reused.
  * Assumes: the transport has authenticated the sender.
- * Tested:  test/kv/placement.test.ts
+ * Tested:  test/unit/kv/placement.test.ts
  */
 export class ReplicaLifecycle {
   readonly #options: ReplicaLifecycleOptions;
@@ -402,7 +402,7 @@ export class ReplicaLifecycle {
   //
   // A node that must not create a replica reports it as lost, and the group removes it.
   //
-  // Tested:  test/kv/replica-creation.test.ts
+  // Tested:  test/unit/kv/replica-creation.test.ts
   /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
   #mayInheritId(parent: number, replicaId: ReplicaId): boolean {
     const { scheduler, metaGroupId, admission } = this.#options;
@@ -439,7 +439,7 @@ export class ReplicaLifecycle {
   // - A local group has no state yet and may be an ancestor. The snapshot that it receives may precede the split.
   // - A local group has no state yet and may be a descendant. The new group's log may contain the split that creates
   //   it.
-  // Tested:  test/kv/split-races.test.ts
+  // Tested:  test/unit/kv/split-races.test.ts
   /**
    * Returns whether a split that involves `group` may still be applied on this node.
    * @param start - The start key of `group`.

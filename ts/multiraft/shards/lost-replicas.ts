@@ -21,7 +21,7 @@ const REPORT_INTERVAL_MS = 1_000;
 // Assumes: the storage engine reports the damage at each start until the replica's data is deleted, which happens after
 //          its removal. A group that has no quorum without this replica waits for its other members. If those are lost
 //          too, the operator must run `eraft recover`.
-// Tested:  test/embed/data-dir.test.ts
+// Tested:  test/integration/embed/data-dir.test.ts
 /**
  * The *lost* replicas of this node: those that may have lost data. Reports each to its Raft group (one group per shard)
  * until the group has removed it.

@@ -60,7 +60,7 @@ interface QuiesceRequest {
 // Assumes: a connection ends with its process, so a restarted node is not mistaken for the former leader. One case is
 //          slower: if a leader steps down while its node stays connected, and does not campaign, its followers notice
 //          only when its periodic `quiesce` request (`RECONFIRM_INTERVAL_MS`) fails to arrive.
-// Tested:  test/kv/quiescence.test.ts
+// Tested:  test/unit/kv/quiescence.test.ts
 /** Decides which replicas are active and tick, and which are quiescent. */
 export class Quiescence {
   readonly activeReplicas = new Set<Replica>();

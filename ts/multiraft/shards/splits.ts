@@ -17,7 +17,7 @@ type PendingChild = () => boolean;
 //          has received the state.
 // Assumes: a leader changes members only after applying the entries of earlier terms, so it knows all earlier splits.
 //          Pending children are known again after a restart, because a child's first configuration names its parent.
-// Tested:  test/kv/splits.test.ts, test/kv/split-races.test.ts
+// Tested:  test/unit/kv/splits.test.ts, test/unit/kv/split-races.test.ts
 /** Tracks the splits of one group that are in progress. */
 export class SplitTracker {
   #lastSplitIndex = 0;

@@ -25,7 +25,7 @@ interface RecoveringFollower {
  *          sent twice as fast, and the limit doubles, up to `LOG_LIMIT_FACTOR_MAX`. Eventually a snapshot arrives in
  *          time.
  * Assumes: the disk has space. On a full disk, the log limits are not extended.
- * Tested:  test/multiraft/snapshot-log-retention.test.ts
+ * Tested:  test/unit/multiraft/snapshot-log-retention.test.ts
  */
 export class SnapshotLogRetention {
   readonly #followers = new Map<ReplicaId, RecoveringFollower>();

@@ -188,7 +188,7 @@ export class SnapshotManager {
    * Why:     the Raft core allows no further entries from now on, the paused applier starts no batch, and the
    *          installation starts only after the running batches have finished.
    * Assumes: the storage engine also blocks applies (native/core/src/engine/snapshots/install.rs).
-   * Tested:  test/multiraft/snapshot-manager.test.ts
+   * Tested:  test/unit/multiraft/snapshot-manager.test.ts
    */
   install(position: SnapshotPosition): void {
     this.#target.applier.pause();

@@ -56,7 +56,7 @@ interface IncomingTransfer {
  *          verified, and the last chunk is verified against all others, before the file counts as complete. `mayStep`
  *          withholds the Raft snapshot message until then.
  * Assumes: native/core/src/snapshot/receiver.rs performs these checks. Installation verifies the whole file again.
- * Tested:  test/multiraft/snapshot-transfer.test.ts
+ * Tested:  test/unit/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotReceiver {
   readonly #options: SnapshotReceiverOptions;

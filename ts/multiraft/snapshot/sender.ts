@@ -89,7 +89,7 @@ interface Transfer {
  *          chunks are unacknowledged, and the node's snapshot rate limit allows it. The follower acknowledges a chunk
  *          after writing it, so a slow disk also slows the sender.
  * Assumes: a chunk is at most 256 KiB plus one key-value pair (docs/internals/snapshot-format.md).
- * Tested:  test/multiraft/snapshot-transfer.test.ts
+ * Tested:  test/unit/multiraft/snapshot-transfer.test.ts
  */
 export class SnapshotSender {
   /** Keeps the log entries that followers need after installing their snapshot. */

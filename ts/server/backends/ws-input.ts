@@ -1,14 +1,15 @@
-// Passes a socket's input to the parser of node:http in small steps. Left to itself, node:http parses up to 2 MiB of each
-// socket in one event-loop turn, and starts every request in it.
+// Passes a socket's input to the parser of node:http in small steps. Left to itself, node:http parses up to 2 MiB of
+// each socket in one event-loop turn, and starts every request in it.
 //
-// SAFETY: pipelining cannot make the node do unbounded work in one turn, and clients without a token cannot starve a user.
-// Claim:   every step of an unauthenticated connection comes from a `TurnBudget`, and so does every pipelined request of
-//          an authenticated one. Neither gets a step while it has PIPELINED_REQUESTS_MAX unfinished responses. Each kind
-//          of client has its own budget, so a user's first request waits only for the first requests of others.
+// SAFETY: pipelining cannot make the node do unbounded work in one turn, and clients without a token cannot starve a
+// user.
+// Claim:   every step of an unauthenticated connection comes from a `TurnBudget`, and so does every pipelined request
+//          of an authenticated one. Neither gets a step while it has PIPELINED_REQUESTS_MAX unfinished responses. Each
+//          kind of client has its own budget, so a user's first request waits only for the first requests of others.
 // Why:     a step ends with the headers of a request, and before authentication also after STEP_BYTES. Only a body of
 //          known length is passed in larger steps, because its cost does not depend on its content. While input waits,
 //          the socket is paused.
-// Tested:  test/server/hostile-clients.test.ts
+// Tested:  test/integration/server/hostile-clients.test.ts
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { KiB } from '../../base/limits.js';

@@ -8,7 +8,7 @@
 //          the coordinator's log, and the same command looks up and stores the key. This class keeps no state, so its
 //          crash leaves nothing unfinished.
 // Assumes: hashes do not collide. Only an administrator can send such a command directly (frame-permissions.ts).
-// Tested:  test/server/idempotency.test.ts; test/scenarios/shards/idempotency.test.ts
+// Tested:  test/integration/server/idempotency.test.ts; test/sim/scenarios/shards/idempotency.test.ts
 
 import { createHash } from 'node:crypto';
 import type { Bytes } from '../../base/bytes.js';

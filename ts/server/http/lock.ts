@@ -8,7 +8,7 @@
 //          a new id, so the unlock command of an abandoned attempt does not affect its retry. The id contains the TTL,
 //          so a delayed renewal cannot set a shorter one.
 // Assumes: the clocks drift by less than a fifth of the TTL during `validMs`, and the client is not paused.
-// Tested:  test/server/http-locks.test.ts
+// Tested:  test/integration/server/http-locks.test.ts
 import { toJsonBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { onAbort } from '../../client/abort.js';

@@ -1,5 +1,6 @@
-// GET /v1/openapi.json: the OpenAPI 3.1 description of the HTTP API. test/server/openapi.test.ts compares its routes and
-// parameters with the server's, and test/server/schemathesis.test.ts sends requests that are generated from it.
+// GET /v1/openapi.json: the OpenAPI 3.1 description of the HTTP API. test/integration/server/openapi.test.ts compares
+// its routes and parameters with the server's, and test/e2e/server/schemathesis.test.ts sends requests that are
+// generated from it.
 import { LIMITS, UINT32_MAX } from '../../base/limits.js';
 import { BUILD } from '../../base/version.js';
 import { BACKUP_PERIOD_MS_MIN } from '../../proto/continuous-backup.js';

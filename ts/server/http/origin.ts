@@ -43,7 +43,7 @@ export function checkOrigin(
 //          the advertised name), or the browser reports a same-origin HTTPS request, for which it has verified the
 //          certificate.
 // Assumes: pages cannot set the Origin, Host and Sec-Fetch-Site headers.
-// Tested:  test/server/origin.test.ts; test/console/store.test.ts in a browser.
+// Tested:  test/integration/server/origin.test.ts; test/e2e/console/store.test.ts in a browser.
 function isOwnConsole(request: RequestHeaders, origin: string, advertisedAddress: () => string): boolean {
   if (request.header('upgrade') !== '') return false; // the web console opens no WebSocket
   if (origin.startsWith('https://')) return request.header('sec-fetch-site') === 'same-origin';

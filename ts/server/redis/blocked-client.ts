@@ -2,12 +2,13 @@
 // This node then waits for a signal from wait-queues.ts, and makes another *attempt* on the keys that have changed.
 //
 // SAFETY: waiting loses no element.
-// Claim:   an element that an attempt pops is sent to the client, and no attempt is repeated for a client that has left.
+// Claim:   an element that an attempt pops is sent to the client, and no attempt is repeated for a client that has
+//          left.
 // Why:     a timeout, CLIENT UNBLOCK and the end of the connection only set `#interruption`. It is checked before each
 //          further attempt, and takes effect only after the attempt in flight has found nothing. If the client
 //          has left, that attempt is withdrawn, unless it may have reached a leader.
 // Limit:   as in Redis, an element is lost if the connection breaks while its pop or the reply is in flight.
-// Tested:  test/redis/blocking.test.ts, test/redis/outage.test.ts
+// Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/outage.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';

@@ -7,7 +7,7 @@
 // Why:     a command starts only if all commands in flight have its ordering class. The write path keeps writes to one
 //          shard in order. Concurrent reads start together, and are combined into one read (pipelined-reads.ts).
 // Limit:   other clients may observe concurrent writes to different shards in any order.
-// Tested:  test/redis/commands.test.ts
+// Tested:  test/integration/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';

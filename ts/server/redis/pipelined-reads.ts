@@ -7,7 +7,7 @@
 // Why:     `getMany` reads all of its keys at one point in time, on any number of shards. If the keys have to be
 //          divided, each part is read after the previous one has completed, in the order of the commands.
 // Assumes: no read command starts while earlier ones are in flight (connection.ts).
-// Tested:  test/redis/pipelined-reads.test.ts
+// Tested:  test/integration/redis/pipelined-reads.test.ts
 import { EraftError } from '../../base/errors.js';
 import type { CollectionType, Entry } from '../../client/key-value.js';
 import type { Args } from './request-reader.js';

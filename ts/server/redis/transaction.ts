@@ -8,7 +8,7 @@
 //          change can go unnoticed only if an absent key is created and deleted again. If the connection reads the key
 //          while it exists, that command sees a different stamp and invalidates the transaction.
 // Assumes: while keys are watched, the connection's commands run one at a time (dispatch.ts).
-// Tested:  test/redis/commands.test.ts
+// Tested:  test/integration/redis/commands.test.ts
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';

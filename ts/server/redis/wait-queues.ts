@@ -9,7 +9,7 @@
 // Assumes: a key that has nothing for one waiter has nothing for the others in the same queue.
 // Limit:   a cross-shard transaction with over 8 MiB of writes records only the last change of each key. If that one is
 //          silent, such as an XACK after an XADD, the stream's readers wait for its next change.
-// Tested:  test/redis/blocking.test.ts, test/redis/wait-queues.test.ts
+// Tested:  test/integration/redis/blocking.test.ts, test/integration/redis/wait-queues.test.ts
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { KeyedMap } from '../../base/keyed-hash.js';

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! 0       8         12        16             32             40              41     44          60
-//! | magic | version | node id | bootstrap id | directory id | uninitialized | zero | origin id | crc32c |
-//! ```
+//! | magic | version | node id | bootstrap id | directory id | uninitialized | zero | origin id |
+//! crc32c | ```
 //! 64 bytes, little-endian. `crc32c` covers all preceding bytes.
 //!
 //! - The directory id is random, so peers can detect a directory that was emptied and formatted
@@ -28,7 +28,7 @@
 //!          directory id. Each of the two would need the restored node.
 //! Assumes: `origin_id` is random; an uninitialized node checks its identity with enough peers
 //!          before it takes part (ts/multiraft/membership/membership.ts).
-//! Tested:  tests/engine/restore.rs; test/cli/backup.test.ts.
+//! Tested:  tests/engine/restore.rs; test/integration/cli/backup.test.ts.
 
 use std::path::Path;
 use std::{fmt, io};

@@ -11,7 +11,7 @@
 //!          the keys are checked under one lock, so both belong to the same lease.
 //! Assumes: one thread submits entries and starts leases. It submits an entry before it sends or
 //!          acknowledges it, and before it starts a lease that depends on it.
-//! Tested:  test/storage/leases.test.ts
+//! Tested:  test/integration/storage/leases.test.ts
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -16,7 +16,7 @@
 //!          already proposed.
 //! Limits: another process may take the released space before the flush, and the memtable may
 //! briefly outgrow the reserve.
-//! Tested:  test/cluster/disk.test.ts, which reads while the disk is full.
+//! Tested:  test/e2e/cluster/disk.test.ts, which reads while the disk is full.
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -8,7 +8,7 @@
 //!          they are not known to be committed. The lost quorum may have committed any of them.
 //! Assumes: the caller lists every snapshot that was received but not installed and that is ahead
 //!          of its group's log.
-//! Tested:  tests/engine/unsafe_recovery.rs; test/cli/recover.test.ts.
+//! Tested:  tests/engine/unsafe_recovery.rs; test/integration/cli/recover.test.ts.
 //!
 //! SAFETY: the survivor remains a valid member of the old cluster until the directory swap.
 //! Claim:   after an aborted or interrupted recovery, the survivor can be started as before.

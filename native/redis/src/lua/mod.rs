@@ -12,7 +12,7 @@
 //! Assumes: all replicas have the same Lua version, prelude and costs, so a change to any of them
 //!          needs a new feature level (like etcd's cluster version). The C library parses and
 //!          prints finite numbers with correct rounding, as glibc, musl and that of macOS do.
-//! Tested:  test/redis/scripts.test.ts
+//! Tested:  test/integration/redis/scripts.test.ts
 //!
 //! Lua's hash functions cannot be keyed, because they determine the order in which a script sees a
 //! table. Instead, the meter charges each step along a hash chain, so colliding strings or numbers

@@ -172,7 +172,7 @@ impl CostBudget {
     /// Why:     the retained cost and the unspent budget add up to at most `COST_BYTES_MAX`, so the
     ///          script can neither accumulate data nor save up for one large command. Lua's own
     ///          memory has a separate limit.
-    /// Tested:  test/redis/script-budget.test.ts
+    /// Tested:  test/integration/redis/script-budget.test.ts
     pub fn extend_for_deletion(&mut self) {
         if self.is_command_budget_reduced() || self.rejection().is_some() {
             return;

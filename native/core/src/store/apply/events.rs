@@ -35,7 +35,7 @@ const BATCH_EVENTS_MAX: usize = 512;
 /// Why:     a sender repeats a batch unchanged until it is confirmed, and only then uses a higher
 ///          sequence number. A batch that is not newer than its sender's last one is ignored.
 /// Assumes: fewer than `SENDERS_MAX` other processes append between a batch and its retry.
-/// Tested:  test/scenarios/events.test.ts
+/// Tested:  test/unit/scenarios/events.test.ts
 pub(super) fn append_events(
     data: &mut StagedData<'_>,
     rows: &mut Overlay,

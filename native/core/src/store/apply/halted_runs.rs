@@ -14,7 +14,7 @@
 //!          as `ALL_RUNS`. That postpones more requests than necessary, but never the first request
 //!          of a run, so every connection still makes progress.
 //! Assumes: the client adds no request to a batch once it knows that the run is halted.
-//! Tested:  test/redis/halted-runs.test.ts
+//! Tested:  test/integration/redis/halted-runs.test.ts
 
 use std::collections::BTreeMap;
 

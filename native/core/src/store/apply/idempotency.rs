@@ -23,7 +23,7 @@
 //!          is deleted only after its expiry time; a full table refuses new ids instead.
 //! Assumes: TTL time does not outrun real time (`expiry/clock.rs`). Every replica does the same
 //!          reads and builds the same results, whether or not a client waits for them.
-//! Tested:  test/scenarios/shards/idempotency.test.ts
+//! Tested:  test/sim/scenarios/shards/idempotency.test.ts
 
 use super::overlay::Overlay;
 use super::sessions::decode_stored_results;

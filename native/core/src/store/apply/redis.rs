@@ -8,7 +8,7 @@
 //!          published.
 //! Why:     its writes are rolled back, and its messages are buffered until it succeeds.
 //! Assumes: a script cannot catch `RedisError::Abort`.
-//! Tested:  test/redis/scripts.test.ts
+//! Tested:  test/integration/redis/scripts.test.ts
 
 use std::ops::Range;
 
@@ -96,7 +96,8 @@ pub(super) struct RedisExecutor<'b, 'a> {
     revision: u64,
     messages: Vec<Vec<u8>>,
     command: &'b Command<'b>,
-    /// Seeds random choices. A retry repeats the first execution's, so that it needs the same pages.
+    /// Seeds random choices. A retry repeats the first execution's, so that it needs the same
+    /// pages.
     seed: u64,
     discovery: Discovery,
     imported_pages: ImportedPages,
@@ -150,7 +151,8 @@ impl<'b, 'a> RedisExecutor<'b, 'a> {
     /// keys that the request uses, and the keys of a preceding WATCH (`kind::UNCHANGED`).
     /// `command.key` is any one key of the request, and is used for routing.
     /// `unix_time` is an upper bound of the Unix time at the record, or zero if none is known.
-    /// If the request takes effect, returns its pages of other shards, which the caller must commit.
+    /// If the request takes effect, returns its pages of other shards, which the caller must
+    /// commit.
     pub fn execute(
         mut self,
         sub_commands: &mut Commands<'_>,

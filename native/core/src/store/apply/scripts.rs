@@ -14,7 +14,7 @@
 //!          up to `DISCOUNTED_COST_MAX`. A call of any other script pays for loading it. So a
 //!          client that defeats the cache adds only that much unpaid work to a record.
 //! Assumes: a thread's cache holds more than `DISCOUNTED_COST_MAX` bytes.
-//! Tested:  test/redis/requests.test.ts, test/redis/scripts.test.ts
+//! Tested:  test/integration/redis/requests.test.ts, test/integration/redis/scripts.test.ts
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -10,7 +10,7 @@
 //!          before the next. The committed writes that a locked key still lacks come last. The next
 //!          backup repeats them, with the same result, before any other write to that key.
 //! Assumes: each change log was recording at the previous point (ts/kv/backup/backup-source.ts).
-//! Tested:  test/kv/incremental-backups.test.ts
+//! Tested:  test/sim/kv/incremental-backups.test.ts
 
 pub(super) mod export;
 pub(super) mod replay;

@@ -15,7 +15,7 @@
 //! Assumes: when log time has fallen behind real time, as after a suspend, so that `unix_time` is
 //!          too low by more than the clock tolerance, the leader appends a no-op record before any
 //!          other command (ts/multiraft/log/proposals.ts).
-//! Tested:  tests/store/downtime.rs; test/scenarios/downtime.test.ts
+//! Tested:  tests/store/downtime.rs; test/sim/scenarios/downtime.test.ts
 
 use crate::command::NUMBER_MAX;
 use crate::record::{KIND_NOOP, RecordView};

@@ -117,7 +117,7 @@ impl RowCache {
     ///          come from the same run of the store and the same keyspace, where every write is
     ///          stamped. They also have the same stamp, so the last write precedes both snapshots.
     /// Assumes: installing a Raft snapshot, whose writes are not stamped, uses a new keyspace id.
-    /// Tested:  test/scenarios/shards/get-many.test.ts
+    /// Tested:  test/unit/scenarios/shards/get-many.test.ts
     pub fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
         let last_write =
             self.write_stamps[stamp_index(self.hash(stored_key))].load(Ordering::Acquire);

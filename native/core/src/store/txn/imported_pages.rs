@@ -8,7 +8,7 @@
 //!          earlier requests. A page that was not sent is never taken as empty: it rolls the
 //!          request back.
 //! Assumes: reclamation skips locked keys, whose new pages may arrive before their header.
-//! Tested:  test/redis/cross-shard.test.ts
+//! Tested:  test/integration/redis/cross-shard.test.ts
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ops::Range;

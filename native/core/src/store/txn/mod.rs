@@ -31,7 +31,7 @@
 //! Assumes: a lock is never imported after its decide. (Deciding a lock that was not imported
 //!          aborts the transaction and releases the keys.) A lock is forgotten only after all its
 //!          keys are resolved. See ts/kv/txn/protocol.ts.
-//! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
+//! Tested:  tests/store/txn.rs; test/unit/scenarios/shards/transactions.test.ts
 
 pub(super) mod coordinator;
 pub(super) mod cross_shard;

@@ -13,7 +13,7 @@
 //!          coordinator cannot write into a gap either. It can write an imported key, so such a
 //!          key is counted by its latest item.
 //! Assumes: a split inside a gap leaves both halves locked (`TxnLocks::split`).
-//! Tested:  test/scenarios/shards/range-conditions.test.ts
+//! Tested:  test/sim/scenarios/shards/range-conditions.test.ts
 
 use super::lock_table::TxnLocks;
 use super::payload::ItemState;

@@ -1,0 +1,41 @@
+// Runs every scenario with little data. A new file in bench/scenarios is covered without a change here.
+//
+// Needs: Linux, gcc, valkey-benchmark, valkey-server, wrk
+import assert from 'node:assert/strict';
+import { basename } from 'node:path';
+import { test } from 'node:test';
+import { gatesOf, type Scenario } from '../../../bench/runner/scenario.js';
+import { listFiles } from '../../support/sources.js';
+import { canSetLimits } from './limits.js';
+import { runBench } from './run-bench.js';
+
+/** The other competitors would have to be compiled first. */
+const WITH_COMPETITORS = ['valkey', 'bullmq'];
+const NEED_CGROUPS = ['cold-data', 'scale'];
+/** These leave out cases that differ only in their size, or that take several seconds each however small they are. */
+const SELECTIONS: Readonly<Record<string, readonly string[]>> = {
+  'cold-data': ['--only', 'conditional put'],
+  'cold-start': ['--only', 'get'],
+  connections: ['--only', ' 64 connections'],
+  hostile: ['--only', 'all together'],
+  micro: ['--only', 'get', '--only', 'apply', '--only', 'encode'],
+  scale: ['--system', '6 nodes'],
+  valkey: ['--only', '50 pipelines', '--only', 'GET'],
+};
+
+for (const name of listFiles('bench/scenarios', ['.ts']).map((path) => basename(path, '.ts'))) {
+  test(`the ${name} scenario reports a number for every figure, and one that --against can compare`, async (t) => {
+    if (NEED_CGROUPS.includes(name) && !(await canSetLimits())) return t.skip('this user cannot create cgroups');
+    const competitors = WITH_COMPETITORS.includes(name) ? [] : ['--no-competitors'];
+    const { code, output, results } = await runBench(name, '--smoke', ...competitors, ...(SELECTIONS[name] ?? []));
+    assert.equal(code, 0, output);
+    const scenario: Scenario = (await import(`../../bench/scenarios/${name}.js`)).default;
+    const samples = results?.rows.flatMap(({ rounds }) => rounds) ?? [];
+    assert.notEqual(samples.length, 0);
+    for (const { figures, threads = {}, details = {} } of samples) {
+      const values = [figures, threads, ...Object.values(details)].flatMap(Object.values);
+      assert.ok(values.length > 0 && values.every(Number.isFinite), output);
+      assert.ok(gatesOf(scenario).length === 0 || gatesOf(scenario).some((gate) => (figures[gate] ?? 0) > 0), output);
+    }
+  });
+}

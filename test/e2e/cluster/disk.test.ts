@@ -1,0 +1,154 @@
+// Tests a cluster of three real processes against full disks, wiped data directories, corrupt logs and log compaction.
+//
+// Needs: Linux, gcc
+import assert from 'node:assert/strict';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { EraftError } from '../../../ts/client.js';
+import { ProcessCluster } from '../../support/process-cluster.js';
+
+async function withCluster(
+  options: Parameters<typeof ProcessCluster.start>[0],
+  body: (cluster: ProcessCluster) => Promise<void>,
+): Promise<void> {
+  const cluster = await ProcessCluster.start(options);
+  try {
+    await body(cluster);
+  } catch (error) {
+    for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-4_000)}\n`);
+    throw error;
+  } finally {
+    await cluster.stop();
+  }
+}
+
+/**
+ * Writes until the cluster rejects a write with an error other than a timeout or unavailability, and returns that
+ * error. Each round uses a new client, because the writes in flight when the disks fill up have an unknown outcome, and
+ * a client sends no further writes until it learns that outcome.
+ */
+async function writeUntilRejected(cluster: ProcessCluster): Promise<EraftError> {
+  const value = new Uint8Array(256 * 1024);
+  for (let round = 0; ; round++) {
+    const client = await cluster.client();
+    const writes = Array.from({ length: 16 }, (_, i) => client.put(`fill-${round}-${i}`, value, { timeoutMs: 3_000 }));
+    for (const result of await Promise.allSettled(writes)) {
+      if (result.status === 'fulfilled') continue;
+      assert.ok(EraftError.is(result.reason), String(result.reason));
+      if (!['ERAFT_TIMEOUT', 'ERAFT_UNAVAILABLE'].includes(result.reason.code)) return result.reason;
+    }
+  }
+}
+
+test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, and writes resume once there is space', async () => {
+  const flags = ['--segment-bytes', '9MiB', '--memtable-bytes', '4MiB', '--flush-log-bytes', '4MiB'];
+  const faultOf = (id: number): 'full' | 'quota' => (id === 2 ? 'quota' : 'full');
+  await withCluster({ faultyDisks: true, flags }, async (cluster) => {
+    await cluster.leader();
+    const client = await cluster.client();
+    await client.put('before', 'here');
+    for (const id of cluster.ids) cluster.setDiskFault(id, faultOf(id), true);
+    const rejection = await writeUntilRejected(cluster);
+    assert.equal(rejection.code, 'ERAFT_DISK_FULL');
+    assert.equal(rejection.outcome, 'not-applied');
+    assert.equal(rejection.retryable, true);
+    assert.equal(await client.as('utf8', 'utf8').get('before'), 'here');
+    for (const id of cluster.ids) cluster.setDiskFault(id, faultOf(id), false);
+    for (;;) {
+      try {
+        await client.put('after', 'again', { timeoutMs: 3_000 });
+        break;
+      } catch (error) {
+        assert.ok(EraftError.is(error) && error.code === 'ERAFT_DISK_FULL', String(error));
+      }
+    }
+    assert.equal(await client.as('utf8', 'utf8').get('after'), 'again');
+  });
+});
+
+test('a node whose data directory was wiped does not count towards a quorum under its old id, and the others keep serving', async () => {
+  await withCluster({}, async (cluster) => {
+    const leader = await cluster.leader();
+    const client = await cluster.client();
+    await client.put('a', '1');
+    const [wiped, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
+    // Wait until the nodes have recorded each other's data directory ids, by which they detect a wipe.
+    await cluster.waitForMembership();
+    await cluster.kill(wiped);
+    rmSync(cluster.dataDir(wiped), { recursive: true });
+    await cluster.start(wiped);
+    await cluster.waitForLog(wiped, 'ERAFT_IDENTITY_MISMATCH');
+    // If the wiped node's vote or acknowledgement counted, it would form a quorum with the leader.
+    await cluster.kill(other);
+    await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), (error) => EraftError.is(error));
+    await cluster.start(other);
+    await client.put('c', '3', { timeoutMs: 30_000 });
+  });
+});
+
+test('a node with a corrupt acknowledged entry reports the corruption, repairs its log and counts towards a quorum again', async () => {
+  await withCluster({}, async (cluster) => {
+    const leader = await cluster.leader();
+    const client = await cluster.client();
+    for (let i = 0; i < 50; i++) await client.put(`k${i}`, 'v'.repeat(100));
+    const [damaged = 1, third = 1] = cluster.ids.filter((id) => id !== leader);
+    await cluster.kill(damaged);
+    // Flip one bit of key k25 in the WAL segment file that contains it.
+    const logDir = join(cluster.dataDir(damaged), 'log');
+    const names = readdirSync(logDir).sort();
+    const segment = join(logDir, names.find((name) => readFileSync(join(logDir, name)).includes('k25')) ?? '');
+    assert.ok(existsSync(segment), 'a WAL segment must contain the entry');
+    const bytes = readFileSync(segment);
+    const offset = bytes.indexOf('k25');
+    bytes[offset] = (bytes[offset] ?? 0) ^ 1;
+    writeFileSync(segment, bytes);
+    await cluster.start(damaged);
+    await cluster.waitForLog(damaged, '"event":"log-repaired"');
+    assert.match(cluster.log(damaged), /"event":"log-damaged"/);
+    const quarantined = readdirSync(logDir).filter((name) => name.endsWith('.damaged'));
+    assert.deepEqual(
+      quarantined.map((name) => readFileSync(join(logDir, name)).equals(bytes)),
+      [true],
+      'the corrupt segment must be preserved unchanged',
+    );
+    // Without the third node, a write needs the repaired node's acknowledgement.
+    await cluster.kill(third);
+    await client.put('it counts again', 'yes', { timeoutMs: 20_000 });
+  });
+});
+
+test('a node that was down until the log was compacted catches up from a snapshot', async () => {
+  const flags = [
+    '--segment-bytes',
+    '9MiB',
+    '--max-log-bytes',
+    '36MiB',
+    '--trailing-log-bytes',
+    '1MiB',
+    '--flush-log-bytes',
+    '4MiB',
+  ];
+  await withCluster({ flags }, async (cluster) => {
+    const leader = await cluster.leader();
+    const client = await cluster.client();
+    const lagging = cluster.ids.find((id) => id !== leader) ?? 1;
+    await cluster.kill(lagging);
+    const value = new Uint8Array(512 * 1024);
+    for (;;) {
+      for (let i = 0; i < 16; i++) await client.put(`k${i}`, value);
+      const { nodes } = await client.status();
+      const leaderFirstIndex = Number(nodes.find((node) => node.id === leader)?.firstIndex);
+      if (leaderFirstIndex > 1) break; // the leader has compacted entries that the stopped node lacks
+    }
+    await cluster.start(lagging);
+    // Write once more, and wait until the restarted node has a compacted log and has applied all committed entries.
+    await client.put('behind', 'it');
+    for (;;) {
+      const { nodes } = await client.status();
+      const [laggingStatus, leaderStatus] = [lagging, leader].map((id) => nodes.find((node) => node.id === id));
+      if (Number(laggingStatus?.firstIndex) > 1 && laggingStatus?.appliedIndex === leaderStatus?.commitIndex) break;
+    }
+    await client.put('the others go on', 'yes');
+  });
+});

@@ -1,0 +1,22 @@
+// Tests how a node serves the static files of the web console, its browser interface.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { gunzipSync } from 'node:zlib';
+import { Server } from '../../../ts/server/server.js';
+import { HTTP_BACKENDS, http } from '../../support/http.js';
+
+for (const backend of HTTP_BACKENDS) {
+  test(`the web console's files are under 60 kB gzipped, and are served before the node has started: ${backend}`, async () => {
+    await using server = await Server.listen({ server: backend });
+    let bytes = 0;
+    for (const path of ['/', '/console.js', '/console.css', '/icon.svg']) {
+      const { body, headers } = await http(server.port, path, { headers: { 'Accept-Encoding': 'gzip, br' } });
+      assert.deepEqual(gunzipSync(body), (await http(server.port, path)).body);
+      assert.match(String(headers['content-security-policy']), /^default-src 'none'(?!.*unsafe)/);
+      assert.equal((await http(server.port, path, { headers: { 'If-None-Match': String(headers.etag) } })).status, 304);
+      bytes += body.length;
+    }
+    assert.ok(bytes < 60_000, `${bytes} bytes`);
+    assert.equal((await http(server.port, '/../ts/index.js')).status, 404);
+  });
+}

@@ -1,0 +1,94 @@
+// Tests deploy/kubernetes with the commands of docs/how-to/deploy/kubernetes.md. A sandbox machine emulates each pod,
+// with its environment, mounts, arguments and probes.
+import assert from 'node:assert/strict';
+import { parseAllDocuments } from 'yaml';
+import { readText } from '../../../support/sources.js';
+import type { Machine, Sandbox } from '../sandbox.js';
+import {
+  addDeployMachine,
+  type DeployedNode,
+  shellQuote,
+  startNode,
+  testDeployedCluster,
+  waitUntilHealthy,
+} from './deployed-cluster.js';
+import type { TakeSnippet } from './doc-test.js';
+import { IMAGE } from './docker.js';
+
+const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
+  parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),
+);
+const [CONTAINER] = StatefulSet.spec.template.spec.containers;
+
+// biome-ignore lint/suspicious/noExplicitAny: parsed YAML
+const findByName = (list: any[], name: string): any => list.find((item) => item.name === name);
+const mountPathOf = (volume: string): string => findByName(CONTAINER.volumeMounts, volume).mountPath;
+
+/**
+ * Emulates the pod's volumes. `files` maps the ConfigMap's file names to their contents, and `secretFiles` lists the
+ * paths of the Secret's files as shell words.
+ */
+async function installMounts(machine: Machine, files: Record<string, string>, secretFiles: string): Promise<void> {
+  await machine.run(
+    `mkdir -p ${mountPathOf('nodes')} && install -D -m 440 -t ${mountPathOf('secrets')} ${secretFiles}`,
+  );
+  for (const [name, text] of Object.entries(files))
+    await machine.run(`echo ${shellQuote([text])} > ${mountPathOf('nodes')}/${name}`);
+}
+
+async function setUpPod(machine: Machine, pod: string, address: string): Promise<DeployedNode> {
+  const fields: Record<string, string> = { 'metadata.name': pod, 'metadata.namespace': 'default' };
+  await machine.run(`export ${shellQuote(IMAGE.variables)}`);
+  for (const { name, value, valueFrom } of CONTAINER.env)
+    await machine.run(`export ${name}=${value ?? fields[valueFrom.fieldRef.fieldPath]}`);
+  // Kubernetes expands `$(NAME)` in arguments. Turn each one into a shell variable outside the single quotes.
+  const command = shellQuote([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
+  // The kubelet connects to the pod's IP address and does not verify the certificate.
+  const probes = [CONTAINER.livenessProbe, CONTAINER.readinessProbe].map(
+    ({ httpGet: { scheme, port, path } }) =>
+      `curl -k ${scheme}://${address}:${findByName(CONTAINER.ports, port).containerPort}${path}`,
+  );
+  return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
+}
+
+/** `takeSnippet(fragment)` returns the documentation's first unused code snippet that contains `fragment`. */
+export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const { replicas, ordinals, serviceName } = StatefulSet.spec;
+  const pods = Array.from({ length: replicas }, (_, i) => `${StatefulSet.metadata.name}-${ordinals.start + i}`);
+  const hostsEntries = pods.flatMap((pod, i) =>
+    ['', '.default.svc', '.default.svc.cluster.local'].map(
+      (suffix) => `10.0.0.${21 + i} ${pod}.${serviceName}${suffix}`,
+    ),
+  );
+  // The administrator's machine is 10.0.0.29. The pods start at 10.0.0.21.
+  const operator = await addDeployMachine(sandbox, 'kubernetes', 29, hostsEntries);
+  await operator.run(`${takeSnippet('cert init eraft-{')} && ${takeSnippet('openssl')}`);
+  const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/how-to/deploy/kubernetes.md')) ?? [];
+  const deployed: DeployedNode[] = [];
+  for (const [i, pod] of pods.entries()) {
+    const machine = await addDeployMachine(sandbox, 'kubernetes', 21 + i, hostsEntries);
+    await installMounts(machine, ConfigMap.data, secretFiles);
+    deployed.push(await setUpPod(machine, pod, `10.0.0.${21 + i}`));
+  }
+  const processes = await testDeployedCluster(operator, deployed);
+  const [first, , third] = deployed;
+  assert.ok(first && third);
+  const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
+  await first.machine.retryUntil(takePodCommand('-- eraft status'), /leader/);
+
+  // The third pod loses its volume, and rejoins as node 4 to replace node 3.
+  await processes[2]?.stop('KILL');
+  await third.machine.run(`rm -r ${mountPathOf('data')}`);
+  await operator.run(takeSnippet('cert node 4'));
+  await installMounts(third.machine, { 'eraft-3.toml': takeSnippet('join =') }, 'eraft-certs/node-4.*');
+  await startNode(third);
+  await waitUntilHealthy(third);
+  await first.machine.run(takePodCommand('node replace'));
+
+  // The replacement is a voter, so it forms a quorum with node 2 when node 1 stops. When node 2 stops too, it still
+  // passes its liveness probe (`probes[0]`), but fails its readiness probe (`probes[1]`).
+  await processes[0]?.stop();
+  await third.machine.retryUntil(`eraft get greeting --token-file ${mountPathOf('secrets')}/root.token`, /^hello/);
+  await processes[1]?.stop('KILL');
+  await third.machine.retryUntil(`${third.probes[0]} && ! ${third.probes[1]}`, /503/);
+}

@@ -1,0 +1,32 @@
+// The permissions and the cost limit of range conditions, on a real node.
+import assert from 'node:assert/strict';
+import { LIMITS } from '../../../ts/base/limits.js';
+import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
+
+authNodeTest('a range condition needs read access to its whole range, and no write access', async (node) => {
+  for (const key of ['a/1', 'a/9', 'b']) await node.store.put(key, key);
+  const kv = await node.client(await createUserWithToken(node.store, 'reader', { read: ['a/'] }));
+  const when = [{ prefix: 'a/', count: 2 }];
+  assert.ok((await kv.transact([], { when })).ok);
+  await node.store.cluster.split('a/5');
+  assert.ok((await kv.transact([], { when })).ok);
+  for (const range of [{ gte: 'a/' }, { lt: 'a/5' }, { gte: 'a/', lte: 'b' }])
+    await assert.rejects(kv.transact([], { when: [{ ...range, count: 3 }] }), { code: 'ERAFT_FORBIDDEN' });
+});
+
+authNodeTest(
+  'a range beyond the cost limit is refused, unless its first keys already disprove the count',
+  async ({ store }) => {
+    await store.cluster.split('m');
+    const value = Buffer.alloc(LIMITS.valueBytesMax);
+    for (let i = 0; i < 65; i++) await store.put(`a${i}`, value);
+    for (const lt of ['b', 'z']) {
+      assert.equal((await store.transact([], { when: [{ lt, count: 1 }] })).ok, false);
+      await assert.rejects(store.transact([{ delete: 'a0' }], { when: [{ lt, count: 65 }] }), {
+        message: /^a range condition/,
+        code: 'ERAFT_OUT_OF_RANGE',
+      });
+    }
+    assert.ok(await store.has('a0'));
+  },
+);

@@ -1,0 +1,251 @@
+// Tests the CLI against a local cluster of three processes, as `npm start` runs it. The supervisor is the `eraft
+// cluster` process, which starts the nodes and restarts them if they die. The tests depend on their order.
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { after, before, describe, test } from 'node:test';
+import type { ClusterStatus } from '../../../ts/client.js';
+import { CLI_PATH, type CliResult, cleanEnvironment, eraft } from '../../support/cli.js';
+import { goldenFile } from '../../support/golden.js';
+import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../../support/messages.js';
+import { Supervisor } from './supervisor.js';
+
+const assertGolden = goldenFile(import.meta.url);
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-cli-'));
+const dataDir = join(tempDir, 'data');
+
+/** Resolves when the process has exited. It is not a child of this process, so there is no exit event to wait for. */
+async function waitForExit(pid: number): Promise<void> {
+  for (;;) {
+    try {
+      process.kill(pid, 0);
+    } catch {
+      return;
+    }
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+}
+
+after(() => rmSync(tempDir, { recursive: true, force: true }));
+
+describe('a local cluster', () => {
+  let supervisor: Supervisor;
+  const run = (...args: string[]): Promise<CliResult> =>
+    eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+
+  before(async () => {
+    supervisor = new Supervisor(dataDir);
+    await supervisor.ready();
+  });
+  after(async () => {
+    supervisor.child.kill('SIGTERM');
+    await supervisor.end();
+  });
+
+  test("at startup, prints the cluster's size and three commands to try", () => {
+    assert.equal(numbersIn(firstLine(supervisor.stdout))[0], 3);
+    assertGolden('cluster is running', maskNumbers(firstLine(supervisor.stdout)));
+    for (const command of ['put greeting hello', 'get greeting', 'status']) {
+      assert.match(supervisor.output, new RegExp(` eraft ${command} --endpoints ${supervisor.endpoints}`));
+    }
+  });
+
+  test('get prints only the raw value, or the requested encoding', async () => {
+    const put = await run('put', 'greeting', 'hello');
+    assert.equal(put.code, 0, put.stderr);
+    assertGolden('put', maskNumbers(put.stdout));
+    const getResult = await run('get', 'greeting');
+    assert.deepEqual([getResult.code, getResult.stdout], [0, 'hello']);
+    assert.equal((await run('get', 'greeting', '--hex')).stdout, '68656c6c6f\n');
+    assert.equal((await run('get', 'greeting', '--base64')).stdout, 'aGVsbG8=\n');
+    const json = JSON.parse((await run('get', 'greeting', '--json')).stdout) as Record<string, unknown>;
+    assert.deepEqual([json.key, json.value, typeof json.revision], ['greeting', 'hello', 'number']);
+    assert.equal((await run('get', 'greeting', '--consistency', 'stale')).code, 0);
+  });
+
+  test('get of a missing key exits with 4 and prints nothing on standard output', async () => {
+    const getResult = await run('get', 'nothing');
+    assert.deepEqual([getResult.code, getResult.stdout], [4, '']);
+    assertMentions(getResult.stderr, 'nothing');
+    assertGolden('get of a missing key', getResult.stderr);
+  });
+
+  test('put reads a binary value unchanged from standard input or a file', async () => {
+    const bytes = Buffer.from([0, 255, 10, 0, 128]);
+    const env = { ERAFT_ENDPOINTS: supervisor.endpoints };
+    assert.equal((await eraft(['put', 'binary', '-'], { env, input: bytes })).code, 0);
+    assert.deepEqual((await run('get', 'binary')).stdoutBytes, bytes);
+    assert.match((await run('get', 'binary', '--json')).stdout, /"value":\{"base64":"AP8KAIA="\}/);
+    const file = join(tempDir, 'value');
+    writeFileSync(file, bytes);
+    assert.equal((await run('put', 'ff00', '--hex-key', '--file', file)).code, 0);
+    assert.deepEqual((await run('get', 'ff00', '--hex-key')).stdoutBytes, bytes);
+    assert.equal((await run('put', 'empty', '')).code, 0);
+    assert.deepEqual([(await run('get', 'empty')).code, (await run('get', 'empty')).stdout], [0, '']);
+  });
+
+  test('append, increment and delete change the key, and incrementing a non-number fails', async () => {
+    assertMentions((await run('append', 'list', 'ab')).stdout, 2);
+    assert.equal(JSON.parse((await run('append', 'list', 'cd', '--json')).stdout).length, 4);
+    assert.equal((await run('increment', 'count')).stdout, '1\n');
+    assert.equal((await run('increment', 'count', '41')).stdout, '42\n');
+    assert.equal((await run('increment', 'count', '--', '-2')).stdout, '40\n');
+    const notANumber = await run('increment', 'list');
+    assert.equal(notANumber.code, 1);
+    assertMentions(notANumber.stderr, 'ERAFT_NOT_A_NUMBER');
+    assertGolden('outcome of a refused increment', lastLine(notANumber.stderr));
+    assert.equal((await run('delete', 'list')).code, 0);
+    assert.equal((await run('get', 'list')).code, 4);
+  });
+
+  test('cas exits with 0 if the condition holds, and otherwise with 4 and the current revision', async () => {
+    assert.equal((await run('cas', 'lock', 'me', '--if-absent')).code, 0);
+    const refused = await run('cas', 'lock', 'you', '--if-absent');
+    assert.equal(refused.code, 4);
+    assertGolden('cas with a false condition', maskNumbers(refused.stdout));
+    const { current } = JSON.parse((await run('cas', 'lock', 'you', '--if-absent', '--json')).stdout) as {
+      current: { revision: number };
+    };
+    assertMentions(refused.stdout, current.revision);
+    assert.equal((await run('cas', 'lock', 'you', '--if-revision', String(current.revision))).code, 0);
+    assert.equal((await run('cas', 'lock', 'we', '--if-value', 'you')).code, 0);
+    assert.equal((await run('get', 'lock')).stdout, 'we');
+  });
+
+  test('scan prints keys in order and honours its range, limit, reverse and keys-only options', async () => {
+    for (const key of ['s/b', 's/a', 's/c']) assert.equal((await run('put', key, key.toUpperCase())).code, 0);
+    assert.equal((await run('scan', '--prefix', 's/')).stdout, 's/a\tS/A\ns/b\tS/B\ns/c\tS/C\n');
+    assert.equal(
+      (await run('scan', '--prefix', 's/', '--reverse', '--limit', '2', '--keys-only')).stdout,
+      's/c\ns/b\n',
+    );
+    const lines = (await run('scan', '--from', 's/b', '--to', 's/c', '--json', '--snapshot')).stdout.trim().split('\n');
+    assert.equal(lines.length, 1);
+    assert.equal((JSON.parse(lines[0] ?? '') as { key: string }).key, 's/b');
+  });
+
+  test('status reports all nodes and one leader, with the documented fields', async () => {
+    const status = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
+    assert.match(status.clusterId, /^[0-9a-f]{32}$/);
+    assert.deepEqual(
+      status.nodes.map(({ id }) => id),
+      [1, 2, 3],
+    );
+    assert.deepEqual(
+      status.nodes.filter(({ role }) => role === 'leader').map(({ id }) => id),
+      [status.leader],
+    );
+    for (const {
+      address,
+      reachable,
+      term,
+      commitIndex,
+      appliedIndex,
+      logBytes,
+      storeBytes,
+      snapshotBytes,
+    } of status.nodes) {
+      assert.ok(reachable);
+      assert.ok(supervisor.endpoints.split(',').includes(address), address);
+      for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes, snapshotBytes])
+        assert.equal(typeof value, 'number');
+    }
+    const table = (await run('status')).stdout;
+    assertGolden('status heading', maskNumbers(firstLine(table).replace(status.clusterId, '<cluster>')));
+    assert.match(table, /^\d \*\s+127\.0\.0\.1:\d+ +leader /m);
+  });
+
+  test('bench reports operation counts and percentiles, and no errors, for each workload', async () => {
+    const flags = [
+      '--duration',
+      '1',
+      '--warmup',
+      '0',
+      '--keys',
+      '100',
+      '--connections',
+      '2',
+      '--in-flight',
+      '8',
+      '--json',
+    ];
+    for (const workload of ['mixed', 'put', 'get']) {
+      const benchRun = await run('bench', workload, ...flags, ...(workload === 'mixed' ? ['--rate', '200'] : []));
+      assert.equal(benchRun.code, 0, benchRun.stderr);
+      const result = JSON.parse(benchRun.stdout) as {
+        operations: number;
+        errors: object;
+        kinds: Record<string, { latency: { percentilesUs: object } }>;
+      };
+      assert.ok(result.operations > 0);
+      assert.deepEqual(result.errors, {});
+      for (const kind of Object.values(result.kinds)) assert.ok('p99' in kind.latency.percentilesUs);
+    }
+  });
+
+  test('a killed node is reported and restarted', async () => {
+    const oldPid = supervisor.pid(2);
+    const outputOffset = supervisor.output.length;
+    process.kill(oldPid, 'SIGKILL');
+    await supervisor.waitForOutput(/SIGKILL[\s\S]*node 2 \| .*event=serving.* pid=\d+\n/, outputOffset);
+    const notice = /^.*SIGKILL.*$/m.exec(supervisor.output.slice(outputOffset))?.[0] ?? '';
+    assertMentions(notice, 2);
+    assertGolden('restart of a killed node', maskNumbers(notice));
+    assert.notEqual(supervisor.pid(2), oldPid);
+    assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
+  });
+
+  test('a second cluster on the same directory exits with 3 and does not disturb the first', async () => {
+    const second = new Supervisor(dataDir);
+    assert.equal(await second.end(), 3, second.output);
+    assert.match(second.output, /ERAFT_(PORT_IN_USE|DATA_LOCKED)/);
+    assert.equal((await run('get', 'greeting', '--timeout', '20000')).stdout, 'hello');
+  });
+
+  test('two SIGINTs stop all nodes with exit code 0, and the data is there after a restart', async () => {
+    const pids = [1, 2, 3].map((id) => supervisor.pid(id));
+    const { endpoints } = supervisor;
+    // One Ctrl-C can arrive twice: from the terminal, and forwarded by npm. The second signal must be harmless.
+    assert.equal(await supervisor.end('SIGINT', 'SIGINT'), 0, supervisor.output);
+    await Promise.all(pids.map(waitForExit));
+    supervisor = new Supervisor(dataDir);
+    await supervisor.ready();
+    assert.equal(supervisor.endpoints, endpoints);
+    assert.equal((await run('get', 'greeting')).stdout, 'hello');
+  });
+
+  test('when the supervisor is killed, its nodes exit', async () => {
+    const pids = [1, 2, 3].map((id) => supervisor.pid(id));
+    await supervisor.end('SIGKILL');
+    await Promise.all(pids.map(waitForExit));
+  });
+});
+
+test('serve without peers accepts writes, and exits with 0 on SIGTERM', async () => {
+  const args = ['serve', '--data-dir', join(tempDir, 'alone'), '--listen', '127.0.0.1:0', '--log-format', 'json'];
+  const child = spawn(process.execPath, [CLI_PATH, ...args], {
+    env: cleanEnvironment(),
+    stdio: ['ignore', 'ignore', 'pipe'],
+  });
+  let log = '';
+  await new Promise<void>((resolve, reject) => {
+    child.stderr.on('data', (chunk: Buffer) => {
+      log += chunk.toString();
+      if (/"event":"serving".*\n/.test(log)) resolve();
+    });
+    child.once('exit', () => reject(new Error(log)));
+  });
+  const lines = log
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line) as { event?: string; address?: string });
+  const address = lines.find(({ event }) => event === 'serving')?.address ?? '';
+  const put = await eraft(['put', 'a', 'b', '--endpoints', address]);
+  assert.equal(put.code, 0, put.stderr);
+  child.kill('SIGTERM');
+  const [code] = (await once(child, 'exit')) as [number];
+  assert.equal(code, 0, log);
+});

@@ -1,0 +1,26 @@
+// Tests a disk that another program fills. Acknowledged writes stay readable, and writes resume when space is freed.
+//
+// Needs: Linux, user namespaces
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+
+const CHILD = fileURLToPath(new URL('./disk-full-child.js', import.meta.url));
+
+test('reads succeed while the disk is full, and writes resume after space is freed', async () => {
+  const disk = mkdtempSync(join(tmpdir(), 'eraft-disk-'));
+  // The tmpfs is mounted in a private namespace, so it disappears when the process exits.
+  const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1"';
+  try {
+    const args = ['-rm', 'bash', '-c', command, 'bash', disk, process.execPath, CHILD];
+    const { stdout } = await promisify(execFile)('unshare', args, { timeout: 100_000 });
+    assert.equal(stdout, 'ok\n');
+  } finally {
+    rmSync(disk, { recursive: true });
+  }
+});

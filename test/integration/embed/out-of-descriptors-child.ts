@@ -1,0 +1,21 @@
+// Run by out-of-descriptors.test.ts. Uses up all file descriptors beside a store, and writes until an error names that
+// cause. Prints that error's code, and then checks that writes resume when descriptors are free again.
+import { closeSync, openSync } from 'node:fs';
+import { devNull } from 'node:os';
+import { isOutOfDescriptors } from '../../../ts/base/process-limits.js';
+import { type EraftError, Store } from '../../../ts/index.js';
+
+await using store = await Store.open({ dir: process.argv[2] ?? '', storage: { segmentBytes: 9 * 1024 * 1024 } });
+await store.put('k', '');
+const descriptors: number[] = [];
+let rejection: EraftError | undefined;
+while (rejection?.message.includes('too many open files') !== true) {
+  while (!isOutOfDescriptors()) descriptors.push(openSync(devNull, 'r'));
+  rejection = await store.put('k', new Uint8Array(512 * 1024), { timeoutMs: 500 }).then(
+    () => undefined,
+    (error: EraftError) => error,
+  );
+}
+for (const descriptor of descriptors) closeSync(descriptor);
+await store.put('k', '', { timeoutMs: 20_000 });
+process.stdout.write(`${rejection.code}\n`);

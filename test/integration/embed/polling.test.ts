@@ -1,0 +1,35 @@
+// Tests busy polling (`pollMicros`) in a real event loop. While requests arrive in quick succession, the node keeps the
+// loop spinning instead of letting it sleep.
+import assert from 'node:assert/strict';
+import { describe, test } from 'node:test';
+import { Store } from '../../../ts/index.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+
+describe('polling', { timeout: TEST_TIMEOUT_MS }, () => {
+  test('busy polling is off by default; when enabled, it is counted in the metrics and stops when idle', () =>
+    withTempDir(async (dir) => {
+      {
+        await using store = await Store.open({ dir });
+        for (let i = 0; i < 100; i++) await store.put('a', 'b');
+        assert.equal((await store.metrics()).busyPollSeconds, 0);
+      }
+      await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
+      while ((await store.metrics()).busyPollSeconds === 0) {
+        // Polling starts after several requests in quick succession. A timer between them would be late under load.
+        for (let i = 0; i < 50; i++) await store.getEntry('a'); // Takes a turn of the event loop, but no disk I/O.
+        await new Promise((resolve) => setTimeout(resolve, 1));
+      }
+      const isPolling = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
+      while (isPolling()) await new Promise((resolve) => setTimeout(resolve, 1));
+    }));
+
+  test('an invalid pollMicros or other storage option fails with ERAFT_CONFIG', () =>
+    withTempDir(async (dir) => {
+      for (const pollMicros of [10_001, -1, 0.5, Number.NaN, '1000' as never]) {
+        const message = /\bpollMicros\b.*\b0\b.*\b10000\b/;
+        await assert.rejects(Store.open({ dir, storage: { pollMicros } }), { code: 'ERAFT_CONFIG', message });
+      }
+      await assert.rejects(Store.open({ dir, storage: { cacheBytes: '1' as never } }), { code: 'ERAFT_CONFIG' });
+      await assert.rejects(Store.open({ dir, storage: { directIo: 1 as never } }), { code: 'ERAFT_CONFIG' });
+    }));
+});

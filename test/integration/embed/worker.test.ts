@@ -1,0 +1,280 @@
+// Tests stores whose node runs in a worker thread.
+import assert from 'node:assert/strict';
+import { execFile, execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { describe, test } from 'node:test';
+import { promisify } from 'node:util';
+import type { Worker } from 'node:worker_threads';
+import { MiB } from '../../../ts/base/limits.js';
+import { HTTP_CHANNEL, type TracedRequest } from '../../../ts/base/tracing.js';
+import { ApplicationPort } from '../../../ts/embed/worker/application-port.js';
+import { DirectReads } from '../../../ts/embed/worker/direct-reads.js';
+import { type FromWorker, SLOT, UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX } from '../../../ts/embed/worker/protocol.js';
+import { deserialize, serialize } from '../../../ts/embed/worker/serialize.js';
+import { EraftError, Store, type StoreOptions } from '../../../ts/index.js';
+import { KvNode } from '../../../ts/kv/kv-node.js';
+import { ReadRoutePublisher, type ReadRoutes } from '../../../ts/kv/reads/read-routes.js';
+import { Counters } from '../../../ts/kv/status/metrics.js';
+import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
+import { fetchServerCert, issueNodeCert, pollUntil, writePemFiles } from '../../support/certificates.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
+import { eventually } from '../../support/eventually.js';
+import { freePort } from '../../support/ports.js';
+
+const IMPORT = `const { Store } = await import('${new URL('../../../ts/index.js', import.meta.url)}');`;
+
+function withWorkerStore(
+  body: (store: Store, worker: Worker, dir: string) => Promise<void>,
+  options: Partial<StoreOptions> = { thread: 'worker' },
+): Promise<void> {
+  return withTempDir(async (dir) => {
+    const spawned = once(process, 'worker');
+    await using store = await Store.open({ dir, ...options });
+    await body(store, (await spawned)[0], dir);
+  });
+}
+
+async function runProgram(source: string, nodeArgs: string[] = [], env = process.env): Promise<string> {
+  const args = [...nodeArgs, '--input-type=module', '--eval', IMPORT + source];
+  return (await promisify(execFile)(process.execPath, args, { env, timeout: TEST_TIMEOUT_MS })).stdout;
+}
+
+/** Resolves once `read` completes without the event loop, and so without the worker. */
+function untilDirect(read: () => Promise<unknown>): Promise<void> {
+  return eventually(async () => assert.notEqual(await Promise.race([read(), 'later']), 'later'));
+}
+
+function newSlots(): Int32Array {
+  return new Int32Array(Object.keys(SLOT).length);
+}
+
+describe('a store in a worker', { timeout: 4 * TEST_TIMEOUT_MS }, () => {
+  test("a clustered store serves others while the application's thread is blocked", async () =>
+    withWorkerStore(
+      async (store) => {
+        await store.ready();
+        const { address } = await store.serve({ listen: '127.0.0.1:0' });
+        const put = `fetch('http://${address}/v1/kv/a', { method: 'PUT', body: '1' })`;
+        execFileSync(process.execPath, ['--eval', put], { timeout: TEST_TIMEOUT_MS });
+        assert.equal(await store.as('utf8', 'utf8').get('a'), '1');
+      },
+      { listen: `127.0.0.1:${await freePort()}` },
+    ));
+
+  for (const consistency of ['stale', 'linearizable'] as const)
+    test(`${consistency} reads need no message, see acknowledged writes in each shard, and are counted`, () =>
+      withWorkerStore(async (store) => {
+        const kv = store.as('utf8', 'utf8');
+        await store.cluster.split('m');
+        for (const key of ['a', 'm', 'é']) {
+          for (let i = 0; i < 20; i++) {
+            await kv.put(key, `${i}`);
+            // A cached read either misses or sees the write. After a miss, a stale `get` may return an older value.
+            const value = consistency === 'stale' ? store.getCached(key) : await store.get(key);
+            if (value !== null) assert.deepEqual(value, new TextEncoder().encode(`${i}`));
+          }
+          await untilDirect(() => kv.get(key, { consistency }));
+        }
+        const before = await store.metrics();
+        for (let i = 0; i < 5; i++) await kv.get('é', { consistency });
+        assert.equal((await store.metrics()).readKeys - before.readKeys, 5);
+      }));
+
+  test('a key that expires while the application is blocked is not read', () =>
+    withWorkerStore(async (store) => {
+      await store.put('a', '1', { ttlMs: 200 });
+      await store.get('a');
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300);
+      assert.equal(await store.get('a'), undefined);
+    }));
+
+  test('responses beyond the limit on unread bytes arrive, at the owner and at another store', () =>
+    withWorkerStore(
+      async (owner, _worker, dir) => {
+        await using other = await Store.open({ dir, shared: true, timeoutMs: TEST_TIMEOUT_MS });
+        await owner.put('a', new Uint8Array(MiB));
+        const reads = [owner, other].flatMap((store) => Array.from({ length: 24 }, () => store.getEntry('a')));
+        await new Promise(setImmediate);
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 200);
+        for (const entry of await Promise.all(reads)) assert.equal(entry?.value.length, MiB);
+      },
+      { shared: true, timeoutMs: TEST_TIMEOUT_MS },
+    ));
+
+  test('when the worker dies, calls fail with their outcome, nothing is read locally, and the directory is free', () =>
+    withWorkerStore(async (store, worker, dir) => {
+      await store.put('a', '1');
+      await untilDirect(() => store.get('a'));
+      const server = await store.serve({ listen: '127.0.0.1:0' });
+      const failed = new Promise<EraftError>((resolve) => store.once('failed', resolve));
+      // The worker dies when it is sent the write.
+      worker.postMessage = () => void worker.terminate();
+      await assert.rejects(store.put('b', '2'), { code: 'ERAFT_FAILED', outcome: 'unknown' });
+      assert.equal((await failed).code, 'ERAFT_FAILED');
+      assert.equal(store.role, 'failed');
+      await assert.rejects(store.put('c', '3'), { code: 'ERAFT_FAILED', outcome: 'not-applied' });
+      for (const call of [() => store.get('a'), async () => store.getCached('a'), () => store.ready()])
+        await assert.rejects(call, { code: 'ERAFT_FAILED' });
+      await using reopened = await Store.open({ dir });
+      assert.equal(await reopened.as('utf8', 'utf8').get('a'), '1');
+      await server.close();
+    }));
+
+  test("another store takes over a shared directory after an uncaught exception in the owner's worker", () =>
+    withWorkerStore(
+      async (owner, worker, dir) => {
+        await using other = await Store.open({ dir, shared: true });
+        await owner.increment('n');
+        const failed = new Promise<EraftError>((resolve) => owner.once('failed', resolve));
+        worker.ref(); // An idle store would let this process exit before the event.
+        worker.postMessage(null);
+        assert.ok((await failed).cause instanceof TypeError);
+        assert.equal((await other.increment('n')).value, 2);
+        assert.deepEqual([owner.ownsDirectory, other.ownsDirectory], [false, true]);
+      },
+      { shared: true },
+    ));
+
+  test('errors keep their class, and uWebSockets.js is refused', () =>
+    withWorkerStore(async (store, _worker, dir) => {
+      await assert.rejects(Store.open({ dir, thread: 'worker' }), EraftError);
+      await assert.rejects(Store.open({ dir, thread: 'main' as never }), TypeError);
+      await assert.rejects(store.serve({} as never), TypeError);
+      await assert.rejects(store.serve({ listen: '127.0.0.1:0', server: 'uws' }), { code: 'ERAFT_CONFIG' });
+    }));
+
+  test("HTTP requests are traced on the application's thread", (t) =>
+    withWorkerStore(async (store) => {
+      const { address } = await store.serve({ listen: '127.0.0.1:0' });
+      const traced = new Promise<TracedRequest>((asyncStart) => {
+        const handlers = { start: () => undefined, asyncStart };
+        HTTP_CHANNEL.subscribe(handlers);
+        t.after(() => HTTP_CHANNEL.unsubscribe(handlers));
+      });
+      await (await fetch(`http://${address}/v1/kv/a`)).text();
+      const { route, result } = await traced;
+      assert.deepEqual([route, result], ['/v1/kv/{key}', 404]);
+    }));
+
+  test('a renewed certificate is served without a restart', () =>
+    withTempDir(async (dir) => {
+      const tls = await writePemFiles(dir, await issueNodeCert(1));
+      await using store = await Store.open({ dir: join(dir, 'data'), tls, thread: 'worker' });
+      const { address } = await store.serve({ listen: '127.0.0.1:0' });
+      const first = await fetchServerCert(address);
+      await writePemFiles(dir, await issueNodeCert(1));
+      await pollUntil(async () => (await fetchServerCert(address)) !== first);
+    }));
+
+  test('if the worker cannot start, the node runs on the calling thread unless a worker was requested', () =>
+    withTempDir(async (dir) => {
+      const failNextWorker = () => process.once('worker', (worker) => void worker.terminate());
+      failNextWorker();
+      await assert.rejects(Store.open({ dir, thread: 'worker' }), { code: 'ERAFT_CONFIG' });
+      failNextWorker();
+      await using store = await Store.open({ dir, shared: true });
+      assert.equal((await store.increment('n')).value, 1);
+    }));
+
+  test('preloads do not run in the worker, and an idle store lets the process exit', () =>
+    withTempDir(async (dir) => {
+      const [first, second, log] = [join(dir, 'first.cjs'), join(dir, 'second.cjs'), join(dir, 'log')];
+      for (const file of [first, second]) await writeFile(file, `require('fs').appendFileSync('${log}', 'x');`);
+      const source = `const store = await Store.open({ dir: '${dir}/data', thread: 'worker' });
+        console.log((await store.increment('n')).value);`;
+      const env = { ...process.env, NODE_OPTIONS: `--require ${second}`, FORCE_COLOR: '0' };
+      assert.equal(await runProgram(source, ['--require', first], env), '1\n');
+      assert.equal(await readFile(log, 'utf8'), 'xx');
+    }));
+
+  test('process.exit ends a process whose worker is serving and writing', () =>
+    withTempDir(async (dir) => {
+      const source = `const store = await Store.open({ dir: '${dir}', thread: 'worker' });
+        await store.serve({ listen: '127.0.0.1:0' });
+        setTimeout(() => process.exit(7), 50);
+        for (;;) await store.increment('n');`;
+      await assert.rejects(runProgram(source), { code: 7, stderr: '' });
+    }));
+});
+
+test('direct reads miss as soon as the worker has replaced their routes', () =>
+  withTempDir(async (dir) => {
+    await using node = await KvNode.open({ dir });
+    await node.ready();
+    const slots = newSlots();
+    const reads = new DirectReads(slots);
+    reads.attach(node.storageToken);
+    reads.setRoutes({ starts: [''], groups: [META_GROUP], error: undefined }, /* version */ 0);
+    assert.equal(reads.tryRead('a', /* isLinearizable */ false), undefined);
+    assert.equal(reads.tryRead('a', /* isLinearizable */ true), null, 'the node holds no lease');
+    slots[SLOT.routesVersion] = 1;
+    assert.equal(reads.getCached('a'), null);
+    await reads.detach();
+  }));
+
+test('a replica has no read route while it is diverged, may have downtime pending, or has the wrong identity', () => {
+  const cluster = { shardMap: new ShardMapCache(1), membership: { state: 'member' }, problem: '' };
+  const publisher = new ReadRoutePublisher(cluster as never, new Counters());
+  const published: ReadRoutes[] = [];
+  publisher.subscribe({ onRoutes: (routes) => published.push(routes), takeReadCount: () => 0 });
+  const routeWith = (state: object): number | undefined => {
+    const latestConf = { allVoters: [1], isVoter: () => true };
+    publisher.onReplicaActive({ groupId: META_GROUP, latestConf, isEstablishedLeader: true, ...state } as never);
+    publisher.sync();
+    return published.at(-1)?.groups[0];
+  };
+  for (const state of [{ isDiverged: true }, { isEstablishedLeader: false }, { isStopped: true }])
+    assert.deepEqual([routeWith({}), routeWith(state), routeWith({})], [META_GROUP, undefined, META_GROUP]);
+  cluster.membership.state = 'identityMismatch';
+  assert.equal(routeWith({}), undefined);
+  assert.equal(published.at(-1)?.error?.code, 'ERAFT_IDENTITY_MISMATCH');
+});
+
+test('output to a blocked thread is bounded, and the latest event and the number of dropped lines follow later', () => {
+  const sent: FromWorker[] = [];
+  const port = new ApplicationPort({ postMessage: (message) => sent.push(message) }, newSlots());
+  for (let term = 1; term <= UNREAD_MESSAGES_MAX; term++) {
+    port.logger.info('elected');
+    port.sendLatest('state', { kind: 'event', name: 'state', args: ['leader', term] });
+  }
+  assert.equal(sent.splice(0).length, UNREAD_MESSAGES_MAX);
+  port.flush();
+  assert.deepEqual(
+    sent.map((message) => (message.kind === 'log' ? message.fields : message)),
+    [{ kind: 'event', name: 'state', args: ['leader', UNREAD_MESSAGES_MAX] }, { dropped: UNREAD_MESSAGES_MAX / 2 }],
+  );
+  port.frames.send(new Uint8Array(UNREAD_BYTES_MAX));
+  assert.equal(port.sendCapacity, 'none');
+});
+
+test('an error keeps its fields, outcome and cause on another thread', () => {
+  const cause = Object.assign(new RangeError('inner'), { code: 'EIO' });
+  const error = new EraftError('ERAFT_FAILED', 'outer', { cause, outcome: 'not-applied', shard: 3 });
+  const copy = deserialize(structuredClone(serialize(error))) as EraftError;
+  assert.deepEqual([copy, copy.outcome, copy.cause, copy.stack], [error, 'not-applied', cause, error.stack]);
+});
+
+test('inherited options and getters reach the worker', () => {
+  class Tls {
+    get requireClientCert(): boolean {
+      return true;
+    }
+  }
+  for (const tls of [new Tls(), Object.create({ requireClientCert: true })])
+    assert.deepEqual(serialize({ tls }), { tls: { requireClientCert: true } });
+});
+
+test('while the application is blocked, traces stop before log lines do, and the status precedes the events', () => {
+  const kinds: string[] = [];
+  const slots = new Int32Array(Object.keys(SLOT).length);
+  const port = new ApplicationPort({ postMessage: ({ kind }: FromWorker) => kinds.push(kind) }, slots);
+  slots[SLOT.unreadMessages] = UNREAD_MESSAGES_MAX / 2;
+  assert.deepEqual([port.acceptsTraces, port.isCongested], [false, false]);
+  slots[SLOT.unreadMessages] = UNREAD_MESSAGES_MAX;
+  for (const kind of ['status', 'event', 'status']) port.sendLatest(kind, { kind } as FromWorker);
+  port.flush();
+  assert.deepEqual(kinds, ['status', 'event']);
+});

@@ -1,0 +1,18 @@
+// FLUSHDB deletes through the client that all Redis connections of a node share.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
+import { LIMITS } from '../../../ts/base/limits.js';
+import { keyspaceCommands } from '../../../ts/server/redis/keyspace-commands.js';
+
+test('FLUSHDB holds back other connections for one bounded deletion at a time, and reports a partial result', async () => {
+  const limits: number[] = [];
+  const deleteRange = async ({ limit }: { limit: number }) => {
+    if (limits.push(limit) === 3) throw new EraftError('ERAFT_UNAVAILABLE', 'injected');
+    return { count: limit };
+  };
+  const { flushdb } = keyspaceCommands({ deleteRange } as never, /* timeSlicer */ undefined as never);
+  const flush = async () => await flushdb?.run?.(/* session */ { database: 0 } as never, [Buffer.from('flushdb')]);
+  await assert.rejects(flush, { code: 'ERAFT_OUTCOME_UNKNOWN' });
+  assert.deepEqual(limits, Array(3).fill(LIMITS.deleteRangeKeysMax));
+});

@@ -1,0 +1,73 @@
+// Tests for how long a shard remembers a halted run, with batches that bypass the client.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { MiB } from '../../../ts/base/limits.js';
+import { encodeRequest } from '../../../ts/client/redis/request.js';
+import { EVAL, ScriptDigests } from '../../../ts/client/redis/scripts.js';
+import { CommandBuffer, encodeRegisterFrame, stampRequest, stampSession } from '../../../ts/proto/command-batch.js';
+import { FRAME } from '../../../ts/proto/frame.js';
+import { readFrame, SESSION_SECRET, writeFrame } from '../../support/simulated/frames.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { FrameClient } from '../../support/simulated/simulation.js';
+
+const KEY = Buffer.from('n');
+const INCR = [Buffer.from('incr'), KEY];
+const MISSING_SCRIPT = [EVAL.eval, Buffer.alloc(600, ' '), Buffer.from('0')];
+const ATTEMPT = { discovery: undefined, timeMs: 0, includesSources: false };
+const MANY_RUNS = Array.from({ length: 300 }, (_, i) => i + 2);
+
+function openSession({ sim }: ShardedHarness) {
+  const [client, register] = [new FrameClient(sim), encodeRegisterFrame(SESSION_SECRET)];
+  stampRequest(register, FRAME.write, /* requestId */ 1, /* deadlineMs */ 5_000);
+  const registered = client.call(1, register);
+  assert.ok(registered.kind === 'written');
+  let sequence = 0;
+  /** Sends a batch with one request for each run, and returns the counter's value. */
+  return (args: Buffer[], runs: number[], { isFollower = true, acknowledged = 0 } = {}): number => {
+    const [commands, request] = [new CommandBuffer(), { commands: [args], keys: [KEY], resp3: false }];
+    for (const run of runs) {
+      const id = Buffer.from(String(run).padStart(8));
+      for (const { kind, flags, key, value } of encodeRequest(request, ATTEMPT, new ScriptDigests(), id, isFollower))
+        commands.add(kind, flags, /* parts */ 0, key, value);
+    }
+    const frame = writeFrame(commands);
+    stampSession(frame, { id: registered.revision, secret: SESSION_SECRET }, ++sequence, acknowledged);
+    const written = client.call(1, frame);
+    assert.equal(written.kind === 'written' && written.status, 0);
+    const read = client.call(1, readFrame(['n']));
+    return read.kind === 'values' ? Number(read.values[0] ?? 0) : assert.fail();
+  };
+}
+
+test("a session can neither displace nor halt another session's runs", async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  const [victim, hostile] = [openSession(harness), openSession(harness)];
+  victim(MISSING_SCRIPT, [1]);
+  hostile(MISSING_SCRIPT, MANY_RUNS);
+  assert.equal(victim(INCR, [1]), 0);
+  assert.equal(victim(INCR, [2]), 1);
+});
+
+test('any number of runs stay halted until their last postponed request is acknowledged', async () => {
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '' });
+  const send = openSession(harness);
+  send(MISSING_SCRIPT, MANY_RUNS);
+  assert.equal(send(INCR, MANY_RUNS), 0);
+  assert.equal(send(INCR, MANY_RUNS, { acknowledged: 1 }), 0);
+  assert.equal(send(INCR, [1], { acknowledged: 1, isFollower: false }), 1);
+  assert.equal(send(INCR, [1], { acknowledged: 3 }), 2);
+});
+
+test('a request that is still queued when its run halts does not overtake the postponed one', async () => {
+  const options = { storage: { segmentBytes: 16 * MiB, memtableBytes: 32 * MiB } };
+  await using harness = await ShardedHarness.open({ seed: 1, nodes: 1, splits: '', options });
+  const kv = harness.client;
+  await harness.runUntilDone(kv.redis('SET', 'a', ''));
+  const script = kv.redis('EVAL', "redis.call('append', 'a', 1)".padEnd(600), 0);
+  await setImmediate(); // queues the script, without advancing virtual time
+  // These fill the send window, so the last batch is sent after the script's response, and acknowledges it.
+  const fillers = Array.from({ length: 12 }, () => kv.put('b', Buffer.alloc(1_000_000)));
+  await harness.runUntilDone(Promise.all([script, ...fillers, kv.redis('APPEND', 'a', 2)]));
+  assert.equal(await harness.runUntilDone(kv.redis('GET', 'a')), '12');
+});

@@ -1,0 +1,112 @@
+// The reads of one Redis connection never go back in time, even if the client pipelines them.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
+import { LIMITS } from '../../../ts/base/limits.js';
+import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
+import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
+import { Transaction } from '../../../ts/server/redis/transaction.js';
+import { redisTest } from '../../support/redis.js';
+import { COMMANDS } from '../../support/redis-commands.js';
+
+const PIPELINES = [
+  'mget a z; get a',
+  'get a; get z; get a; get z',
+  'get z; mget a z; get z',
+  'set b 1; get a; get z; get a; get z; set y 1',
+  'getrange a 0 -1; getrange z 0 -1; getrange a 0 -1',
+].map((line) => line.split('; ').map((command) => command.split(' ')));
+
+redisTest('pipelined reads never go back in time, on one shard or on several', async ({ redis, store }) => {
+  await redis.mset('a', 0, 'z', 0);
+  for (const isSplit of [false, true]) {
+    if (isSplit) await store.cluster.split('m');
+    // The writer stores a counter alternately in 'a' and 'z'. Once a read has returned n, both hold at least n - 1.
+    let isWriting = true;
+    const writer = (async () => {
+      for (let n = isSplit ? 1_000_000 : 0; isWriting; n++) await store.put(n % 2 === 0 ? 'a' : 'z', `${n}`);
+    })();
+    try {
+      while (isSplit && Number(await redis.get('z')) < 1_000_000);
+      for (const pipeline of Array(10).fill(PIPELINES).flat()) {
+        const replies = (await redis.pipeline(pipeline).exec()) ?? [];
+        const counters = replies.flatMap(([, reply]) => (reply === 'OK' ? [] : reply)).map(Number);
+        const isInOrder = counters.every((counter, i) => counter >= Math.max(...counters.slice(0, i)) - 1);
+        assert.ok(isInOrder, `${pipeline.join('; ')} returned ${counters}`);
+      }
+    } finally {
+      isWriting = false;
+      await writer;
+    }
+  }
+});
+
+test('on a split store, read-only scripts and transactions run one at a time', () => {
+  const dispatcher = new Dispatcher(COMMANDS, {} as never, /* shardCount */ () => 2);
+  const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
+  const orderingOf = (name: string, ...queuedLines: string[]) => {
+    const transaction = new Transaction({} as never, () => undefined);
+    const session = { transaction, caller: { authorize: () => undefined } } as never;
+    if (queuedLines.length > 0) transaction.open();
+    for (const line of queuedLines) void dispatch(session, parse(line), /* ordering */ undefined);
+    return dispatcher.orderingFor(session, parse(name), /* isBetweenWrites */ false);
+  };
+  assert.deepEqual([orderingOf('evalsha_ro'), orderingOf('exec', 'get k', 'ttl k')], ['exclusive', 'exclusive']);
+  assert.deepEqual([orderingOf('evalsha'), orderingOf('exec', 'get k', 'set k v')], ['write', 'write']);
+});
+
+/** Runs one command per string, whose characters are its keys. Returns the outcomes and the keys of each `getMany`. */
+async function readPipeline(commands: string[], failureOf: (keys: string) => EraftError['code'] | undefined) {
+  const calls: string[] = [];
+  const getMany = async (keys: readonly Buffer[]) => {
+    calls.push(keys.join(''));
+    const code = failureOf(keys.join(''));
+    if (code !== undefined) throw new EraftError(code, 'injected');
+    return keys.map((key) => ({ key, value: key, revision: 1 }));
+  };
+  const reads = new PipelinedReads({ getMany } as never, { isClosed: false });
+  const run = (keys: string): Promise<string> => {
+    let values = '';
+    const keyList = [...keys].map((key) => Buffer.from(key));
+    return reads
+      .read(keyList, (_, value) => {
+        values += value;
+      })
+      .then(
+        () => values,
+        (error) => error.code,
+      );
+  };
+  return { outcomes: await Promise.all(commands.map(run)), calls };
+}
+
+test('pipelined reads share one read of the store', async () => {
+  const commands = ['a', 'bc', 'a'];
+  assert.deepEqual(await readPipeline(commands, () => undefined), { outcomes: commands, calls: ['abca'] });
+});
+
+test('pipelined reads that exceed a frame are divided in order, and between commands first', async () => {
+  const commands = ['a', 'bcd', 'efgh'];
+  assert.deepEqual(await readPipeline(commands, (keys) => (keys.length > 3 ? 'ERAFT_FRAME_TOO_LARGE' : undefined)), {
+    outcomes: commands,
+    calls: ['abcdefgh', 'a', 'bcdefgh', 'bcd', 'efgh', 'ef', 'gh'],
+  });
+});
+
+test('an unavailable key fails only the pipelined reads that name it', async () => {
+  const failureOf = (keys: string) => (keys.includes('x') ? 'ERAFT_READ_TIMEOUT' : undefined);
+  const { outcomes, calls } = await readPipeline(['a', 'bx', 'c'], failureOf);
+  assert.deepEqual([outcomes, calls.at(-1)], [['a', 'ERAFT_READ_TIMEOUT', 'c'], 'ac']);
+});
+
+test('pipelined reads that time out only in combination are read one after another', async () => {
+  const commands = ['a', 'b', 'c'];
+  const { outcomes, calls } = await readPipeline(commands, (keys) => (keys[1] ? 'ERAFT_READ_TIMEOUT' : undefined));
+  assert.deepEqual([outcomes, calls.slice(-3)], [commands, commands]);
+});
+
+redisTest('pipelined GETs return values that exceed one frame together', async ({ redis }) => {
+  await redis.set('large', Buffer.alloc(LIMITS.valueBytesMax));
+  const replies = await redis.pipeline(Array(6).fill(['strlen', 'large'])).exec();
+  assert.deepEqual(replies, Array(6).fill([null, LIMITS.valueBytesMax]));
+});

@@ -1,0 +1,53 @@
+// Tests that permissions and flow control apply to each frame of a bundle, and that a real client and node use bundles.
+import assert from 'node:assert/strict';
+import { mock, test } from 'node:test';
+import { MiB } from '../../../ts/base/limits.js';
+import { WebSocketClient } from '../../../ts/client/transport/web-socket.js';
+import { encodeBundle, splitBundle } from '../../../ts/proto/bundle.js';
+import { readRequestId } from '../../../ts/proto/frame.js';
+import { FrameInbox, RequestMemory } from '../../../ts/server/flow-control.js';
+import { authNodeTest, createUserWithToken } from '../../support/access-control.js';
+import { writeFrame } from './fake-node.js';
+
+const BUNDLE = encodeBundle([1, 2, 3].map((id) => writeFrame(id)));
+
+/** Creates an inbox that is paused by every frame that it delivers. */
+function pausingInbox(bytesMax: number, afterPause?: () => void) {
+  const memory = new RequestMemory(MiB);
+  const delivered: number[] = [];
+  const inbox = new FrameInbox(bytesMax, memory, (frame) => {
+    delivered.push(readRequestId(frame));
+    inbox.pause();
+    afterPause?.();
+  });
+  return { inbox, memory, delivered };
+}
+
+test('a pause takes effect in the middle of a bundle, whose other frames follow in order', () => {
+  const { inbox, memory, delivered } = pausingInbox(MiB);
+  const message = Buffer.from(BUNDLE);
+  assert.ok(inbox.receive(message, /* isBinary */ true));
+  message.fill(0);
+  assert.deepEqual(delivered, [1]);
+  while (!inbox.resume());
+  assert.deepEqual([delivered, memory.usedBytes], [[1, 2, 3], 0]);
+});
+
+test('each queued frame of a bundle counts against the limit of a paused connection', () => {
+  assert.equal(pausingInbox(500).inbox.receive(BUNDLE, /* isBinary */ true), false);
+});
+
+test('a connection that closes in the middle of a bundle holds no memory', () => {
+  const { inbox, memory, delivered } = pausingInbox(MiB, () => inbox.close());
+  inbox.receive(BUNDLE, /* isBinary */ true);
+  assert.deepEqual([delivered, memory.usedBytes], [[1], 0]);
+});
+
+authNodeTest("a client's requests of one turn share a message, and are authorized separately", async (node) => {
+  const kv = await node.client(await createUserWithToken(node.store, 'ada', { write: ['a/'] }));
+  await kv.put('a/1', 'opens the session');
+  const sends = mock.method(WebSocketClient.prototype, 'send');
+  using _ = { [Symbol.dispose]: () => sends.mock.restore() };
+  await Promise.all([kv.put('a/1', 'x'), assert.rejects(kv.get('b'), { code: 'ERAFT_FORBIDDEN' })]);
+  assert.equal(splitBundle(sends.mock.calls[0]?.arguments[0] ?? Buffer.of())?.length, 2);
+});

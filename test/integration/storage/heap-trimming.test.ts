@@ -1,0 +1,36 @@
+// Tests that memory which is freed between long-lived allocations returns to the operating system.
+//
+// Needs: Linux
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { isTrimSafe } from '../../../ts/cli/serve/heap-trimming.js';
+import { trimNativeHeap } from '../../../ts/storage/index.js';
+import { collectGarbage } from '../../support/garbage.js';
+
+/** glibc allocates buffers of this size from its heap. Much larger ones get their own mappings. */
+const BUFFER_BYTES = 64 * KiB;
+const BUFFER_COUNT = 4_000;
+
+test('trimming releases the memory of a burst, and keeps the buffers that are still in use', async () => {
+  await trimNativeHeap(); // loads the addon before the first measurement
+  const burst = Array.from({ length: BUFFER_COUNT }, () => Buffer.alloc(BUFFER_BYTES, 'x'));
+  const kept = burst.filter((_, index) => index % 20 === 19);
+  const peakBytes = process.memoryUsage.rss();
+  burst.length = 0;
+  // Buffers are freed in the background. The second collection waits for that.
+  collectGarbage();
+  collectGarbage();
+
+  await trimNativeHeap();
+
+  const releasedBytes = peakBytes - process.memoryUsage.rss();
+  assert.ok(releasedBytes > (BUFFER_COUNT * BUFFER_BYTES) / 2, `only ${releasedBytes} bytes were released`);
+  for (const buffer of kept) assert.deepEqual(buffer, Buffer.alloc(BUFFER_BYTES, 'x'));
+});
+
+test('a node is not trimmed if it is too large for its election timeout', () => {
+  assert.equal(isTrimSafe(800 * MiB, 1_000), true);
+  assert.equal(isTrimSafe(800 * MiB, 100), false);
+  assert.equal(isTrimSafe(8_000 * MiB, 1_000), false);
+});

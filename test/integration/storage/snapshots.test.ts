@@ -1,0 +1,321 @@
+// Tests the storage engine's Raft snapshots: creation, chunked transfer, installation, restore and inspection.
+//
+// An asynchronous call takes a tag as its last argument, a request id that is returned with its response. In stepped
+// mode the storage engine has no threads, and works only when `step()` is called.
+import assert from 'node:assert/strict';
+import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import { errorCodeFromWire } from '../../../ts/base/errors.js';
+import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
+import {
+  deleteMemoryDisk,
+  inspectFiles,
+  openStorage,
+  RECORD_HEADER_BYTES,
+  RECORD_KINDS,
+  restoreDataDir,
+  type Snapshot,
+  type Storage,
+} from '../../../ts/storage/index.js';
+import {
+  fullScanRequest,
+  GROUP,
+  makeTempDir,
+  putBatch,
+  SMALL_STORAGE_OPTIONS,
+  StorageDriver,
+} from '../../support/storage.js';
+import { errorWithCode } from './error-matcher.js';
+
+/** Identifies the cluster to which a data directory belongs. */
+const BOOTSTRAP_ID = '0123456789abcdef0123456789abcdef';
+/** An encoded Raft configuration (a group's members), which the storage engine treats as opaque bytes. */
+const CONF = Uint8Array.from([1, 2, 3, 4]);
+
+const open = (dir: string, nodeId: number): Promise<StorageDriver> =>
+  StorageDriver.open({ dir, nodeId, bootstrapId: BOOTSTRAP_ID });
+
+/** Scans the store and returns its entries as `key=value`. */
+async function entriesOf(driver: StorageDriver): Promise<string[]> {
+  const request = fullScanRequest(/* limit */ 100, SNAPSHOT.none);
+  driver.storage.stateMachine.scan(GROUP, /* tag */ 1, request, 0, request.length);
+  const { entries } = decodeScanPage(await expectResponse(driver, 1));
+  const pairs: string[] = [];
+  while (entries.next()) pairs.push(`${Buffer.from(entries.copyKey())}=${Buffer.from(entries.copyValue())}`);
+  assert.ok(pairs.length > 0);
+  return pairs;
+}
+
+/** Waits for the only pending response, asserts that it has `tag` and is a success, and returns its bytes. */
+async function expectResponse(driver: StorageDriver, tag: number): Promise<Uint8Array> {
+  const [response] = await driver.waitForResponses();
+  assert.ok(response);
+  assert.deepEqual([response.tag, response.status], [tag, 0], Buffer.from(response.bytes).toString());
+  return response.bytes;
+}
+
+async function nextErrorCode(driver: StorageDriver): Promise<string | undefined> {
+  const [response] = await driver.waitForResponses();
+  return errorCodeFromWire(response?.status ?? 0);
+}
+
+/** Decodes a receiver's response: the index of the chunk that it needs next. */
+const nextChunkIndex = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
+
+async function createSnapshot(driver: StorageDriver): Promise<Snapshot> {
+  driver.storage.snapshots.create(GROUP, 1);
+  assert.equal((await expectResponse(driver, 1)).length, 0);
+  const latest = driver.storage.snapshots.latest(GROUP);
+  assert.ok(latest);
+  return latest;
+}
+
+/**
+ * Sends up to `chunksMax` chunks, starting with the one that the receiver requests. Returns the index of the next chunk
+ * that the receiver needs.
+ */
+async function sendChunks(
+  from: StorageDriver,
+  snapshot: Snapshot,
+  to: StorageDriver,
+  chunksMax = Number.POSITIVE_INFINITY,
+): Promise<number> {
+  to.storage.snapshots.beginReceive(GROUP, snapshot, 2);
+  let next = nextChunkIndex(await expectResponse(to, 2));
+  for (let sent = 0; sent < chunksMax && next < snapshot.chunks; sent++) {
+    from.storage.snapshots.readChunk(snapshot.id, next, 3);
+    const chunk = await expectResponse(from, 3);
+    // Put 6 other bytes first, to test a chunk that does not start at offset 0.
+    const buffer = Buffer.concat([Buffer.from('before'), chunk]);
+    to.storage.snapshots.receiveChunk(GROUP, next, buffer, 6, buffer.length, 4);
+    next = nextChunkIndex(await expectResponse(to, 4));
+  }
+  return next;
+}
+
+/**
+ * Opens a storage engine and writes `entries` entries with large values that compress poorly. Then saves `CONF` as of
+ * the last index.
+ */
+async function openWithEntries(dir: string, entries: number): Promise<StorageDriver> {
+  const driver = await open(dir, 1);
+  for (let n = 0; n < entries; n++) {
+    const noise = Array.from({ length: 40_000 }, (_, at) => String.fromCharCode(33 + ((n * 31 + at * at) % 89)));
+    await driver.writeAndApply(putBatch({ [`key-${n}`]: noise.join('') }));
+  }
+  const walSequence = driver.storage.log.saveConf(GROUP, entries, CONF);
+  await driver.waitUntil(() => driver.storage.poll().durableSeq >= walSequence);
+  return driver;
+}
+
+test('a snapshot transfer resumes after the receiver restarts, and the installed state matches the sender', async (t) => {
+  const leader = await openWithEntries(makeTempDir(t), 40);
+  const snapshot = await createSnapshot(leader);
+  assert.deepEqual([snapshot.index, snapshot.term, snapshot.confIndex], [40, 1, 40]);
+  assert.ok(snapshot.chunks >= 3, `the test needs at least 3 chunks, but got ${snapshot.chunks}`);
+  // Each of the 40 puts has used one revision.
+  assert.equal(snapshot.nextRevision, 41);
+  assert.deepEqual(snapshot.conf, CONF);
+
+  const dir = makeTempDir(t);
+  let follower = await open(dir, 2);
+  await follower.writeAndApply(putBatch({ old: 'x' }));
+  assert.equal(await sendChunks(leader, snapshot, follower, 2), 2);
+  await follower.close();
+  follower = await open(dir, 2);
+  assert.equal(await sendChunks(leader, snapshot, follower), snapshot.chunks);
+  follower.storage.snapshots.install(GROUP, snapshot.index, snapshot.term, 5);
+  assert.equal((await expectResponse(follower, 5)).length, 0);
+  // `digest` hashes the group's state, and `getCached` reads a key from memory.
+  assert.deepEqual(follower.storage.digest(GROUP), leader.storage.digest(GROUP));
+  assert.equal(follower.getCached('old'), undefined);
+  assert.deepEqual(
+    [follower.storage.stateMachine.appliedIndex(GROUP), follower.storage.log.compactedIndex(GROUP)],
+    [40, 40],
+  );
+
+  // The test driver numbers the entries that it writes, so it must continue after the snapshot.
+  follower.lastIndex = 40;
+  follower.nextRevision = snapshot.nextRevision;
+  await follower.writeAndApply(putBatch({ next: 'y' }));
+  assert.equal(follower.getCached('next'), 'y');
+  await follower.close();
+  follower = await open(dir, 2);
+  const [group] = follower.storage.recoveredGroups();
+  assert.deepEqual([group?.compactedIndex, group?.lastIndex, group?.confIndex], [40, 41, 40]);
+  await follower.close();
+  await leader.close();
+});
+
+test('invalid snapshot calls and corrupt chunks are rejected, and the transfer can still complete', async (t) => {
+  const leader = await openWithEntries(makeTempDir(t), 2);
+  const snapshot = await createSnapshot(leader);
+  const { snapshots } = leader.storage;
+  const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
+  // Two malformed ids, a negative index, and a chunk that ends beyond its buffer.
+  assert.throws(() => snapshots.readChunk('no id', 0, 1), badRequest);
+  assert.throws(() => snapshots.retain(`${snapshot.id}0`), badRequest);
+  assert.throws(() => snapshots.beginReceive(GROUP, { ...snapshot, index: -1 }, 1), badRequest);
+  assert.throws(() => snapshots.receiveChunk(GROUP, 0, new Uint8Array(8), 0, 9, 1), badRequest);
+  // An unknown snapshot, a chunk past the end, and an install of a snapshot that was not received.
+  snapshots.readChunk('f'.repeat(32), 0, 1);
+  assert.equal(await nextErrorCode(leader), 'ERAFT_SNAPSHOT_LOST');
+  snapshots.readChunk(snapshot.id, snapshot.chunks, 1);
+  assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
+  snapshots.install(GROUP, snapshot.index, snapshot.term, 1);
+  assert.equal(await nextErrorCode(leader), 'ERAFT_BAD_REQUEST');
+  const emptyNode = await open(makeTempDir(t), 2);
+  assert.equal(emptyNode.storage.snapshots.latest(GROUP), null);
+  emptyNode.storage.snapshots.create(GROUP, 1);
+  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_BAD_REQUEST');
+  await sendChunks(leader, snapshot, emptyNode, 1);
+  leader.storage.snapshots.readChunk(snapshot.id, 1, 3);
+  const chunk = Uint8Array.from(await expectResponse(leader, 3));
+  chunk[chunk.length >> 1] = (chunk[chunk.length >> 1] ?? 0) ^ 1;
+  emptyNode.storage.snapshots.receiveChunk(GROUP, 1, chunk, 0, chunk.length, 4);
+  assert.equal(await nextErrorCode(emptyNode), 'ERAFT_DATA_DAMAGED');
+  assert.equal(await sendChunks(leader, snapshot, emptyNode), snapshot.chunks);
+  await emptyNode.close();
+  await leader.close();
+});
+
+test('a held snapshot is kept after newer ones are created, until it is released', async (t) => {
+  const dir = makeTempDir(t);
+  const driver = await openWithEntries(dir, 2);
+  const first = await createSnapshot(driver);
+  assert.equal(driver.storage.snapshots.retain(first.id), true);
+  await driver.writeAndApply(putBatch({ a: '1' }));
+  await createSnapshot(driver);
+  const files = (): string[] => readdirSync(join(dir, 'snapshots'));
+  assert.equal(files().length, 2);
+  driver.storage.snapshots.release(first.id);
+  await createSnapshot(driver); // Requests run in order, so the release has completed after this call.
+  // The name is group-index-term.
+  assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
+  assert.equal(driver.storage.snapshots.retain(first.id), false);
+  await driver.close();
+});
+
+/** Creates a snapshot, concatenates its chunks into a file, and returns the path. */
+async function writeBackup(t: TestContext, driver: StorageDriver): Promise<string> {
+  const snapshot = await createSnapshot(driver);
+  const chunks: Uint8Array[] = [];
+  for (let n = 0; n < snapshot.chunks; n++) {
+    driver.storage.snapshots.readChunk(snapshot.id, n, 9);
+    chunks.push(await expectResponse(driver, 9));
+  }
+  const bytes = Buffer.concat(chunks);
+  assert.equal(bytes.length, snapshot.bytes);
+  const file = join(makeTempDir(t), 'backup');
+  writeFileSync(file, bytes);
+  return file;
+}
+
+test('the concatenated chunks are a backup that can be inspected and restored into a new cluster', async (t) => {
+  const driver = await openWithEntries(makeTempDir(t), 3);
+  const file = await writeBackup(t, driver);
+  const backupInfo = await inspectFiles(file);
+  assert.ok(backupInfo.kind === 'snapshot');
+  assert.deepEqual(
+    [
+      backupInfo.bootstrapId,
+      backupInfo.index,
+      backupInfo.keys,
+      backupInfo.sessions,
+      backupInfo.nextRevision,
+      backupInfo.conf,
+    ],
+    [BOOTSTRAP_ID, 3, 3, 0, 4, '01020304'],
+  );
+  const dir = join(makeTempDir(t), 'restored');
+  const conf = Uint8Array.from([9, 9]);
+  const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL_STORAGE_OPTIONS };
+  await restoreDataDir(file, conf, options);
+  // A second restore fails, because the directory is no longer empty.
+  await assert.rejects(restoreDataDir(file, conf, options), errorWithCode('ERAFT_CONFIG'));
+  const dirInfo = await inspectFiles(dir);
+  assert.ok(dirInfo.kind === 'data');
+  // The directory records the id of the backup from which it was restored.
+  assert.deepEqual([dirInfo.backup, dirInfo.nodeId], [backupInfo.id, 5]);
+  assert.ok(
+    ![BOOTSTRAP_ID, options.bootstrapId].includes(dirInfo.bootstrapId),
+    'the restored cluster must have a new bootstrap id',
+  );
+  assert.deepEqual(
+    [dirInfo.store?.[0]?.index, dirInfo.log?.groups[0]?.compactedIndex, dirInfo.log?.groups[0]?.conf],
+    [3, 3, '0909'],
+  );
+  assert.equal((await inspectFiles(join(dir, 'log'))).kind, 'log');
+  const restored = await StorageDriver.open(options);
+  assert.equal(dirInfo.store?.[0]?.keys, 3);
+  assert.deepEqual(await entriesOf(restored), await entriesOf(driver));
+  // Revisions resume far above any that the old cluster may have used since the backup.
+  assert.deepEqual([restored.lastIndex, restored.nextRevision], [3, 2 ** 32 + 4]);
+  await restored.writeAndApply(putBatch({ more: '1' }));
+  await restored.close();
+  await driver.close();
+});
+
+test('restoring a truncated or missing backup fails and creates no directory', async (t) => {
+  const driver = await openWithEntries(makeTempDir(t), 1);
+  const file = await writeBackup(t, driver);
+  writeFileSync(`${file}.cut`, (await import('node:fs')).readFileSync(file).subarray(0, -8));
+  const dir = join(makeTempDir(t), 'restored');
+  const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL_STORAGE_OPTIONS };
+  await assert.rejects(restoreDataDir(`${file}.cut`, CONF, options), errorWithCode('ERAFT_DATA_DAMAGED'));
+  await assert.rejects(inspectFiles(`${file}.cut`), errorWithCode('ERAFT_DATA_DAMAGED'));
+  await assert.rejects(restoreDataDir(`${file}.none`, CONF, options), errorWithCode('ERAFT_IO'));
+  assert.equal(existsSync(dir), false);
+  await driver.close();
+});
+
+/** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
+async function openStepped(name: string, entries: number): Promise<Storage> {
+  // Fixed bytes in place of random ones make the snapshot ids repeatable.
+  const entropy = '5a'.repeat(32);
+  const options = {
+    dir: '/data',
+    nodeId: 1,
+    bootstrapId: BOOTSTRAP_ID,
+    memoryDisk: name,
+    mode: 'stepped',
+    entropy,
+  } as const;
+  const storage = await openStorage({
+    ...SMALL_STORAGE_OPTIONS,
+    ...options,
+    onProgress: () => assert.fail('onProgress must not be called in stepped mode'),
+  });
+  const buffer = new Uint8Array(RECORD_HEADER_BYTES);
+  for (let index = 1; index <= entries; index++) {
+    // Write a record header. The arguments after the index are the term, the time, the first revision and the command
+    // count.
+    storage.log.sealRecord(buffer, 0, buffer.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);
+    storage.log.submit(buffer, 0, buffer.length, new Float64Array(0), 0);
+  }
+  while (storage.step());
+  storage.stateMachine.apply(GROUP, entries, /* wantResults */ false, /* isUrgent */ true);
+  while (storage.step());
+  return storage;
+}
+
+test('in stepped mode, the same calls give the same snapshot in the same number of steps', async (t) => {
+  const runs: unknown[] = [];
+  for (const name of ['steps-a', 'steps-b']) {
+    const storage = await openStepped(name, 5);
+    storage.snapshots.create(GROUP, 1);
+    const out = new Uint8Array(4096);
+    let steps = 0;
+    while (storage.takeResponses(out, 0) === 0) {
+      assert.equal(storage.step(), true);
+      steps++;
+    }
+    runs.push([steps, storage.snapshots.latest(GROUP)]);
+    await storage.close();
+    t.after(() => deleteMemoryDisk(name));
+  }
+  assert.deepEqual(runs[0], runs[1]);
+  // The snapshot has the time of its last entry, which `openStepped` sets to 10 times the index.
+  assert.equal((runs[0] as [number, Snapshot])[1].time, 50);
+});

@@ -1,0 +1,34 @@
+// Runs the simulator with many seeds. See simulation.ts.
+import assert from 'node:assert/strict';
+import { availableParallelism } from 'node:os';
+import { test } from 'node:test';
+import { runJobs } from '../../simulation/jobs.js';
+import type { RunResult } from '../../simulation/run-seed.js';
+import { Summary } from '../../simulation/summary.js';
+import { consecutiveSeeds } from '../../support/seeds.js';
+
+const SEEDS = 40;
+const FAILURES_MAX = 5;
+
+test(`${SEEDS} simulated clusters keep every invariant under faults, and recover`, async (t) => {
+  const summary = new Summary();
+  const failures: RunResult[] = [];
+  const remaining = consecutiveSeeds(SEEDS);
+  await runJobs({
+    jobs: availableParallelism(),
+    settings: [],
+    next: () => (failures.length < FAILURES_MAX ? (remaining.shift() ?? null) : null),
+    onResult: (result) => {
+      summary.add(result);
+      if (result.violation !== null) failures.push(result);
+    },
+  });
+  t.diagnostic(summary.line);
+  const reports = failures.map(
+    (failure) =>
+      `seed ${failure.seed}: ${failure.violation}\n${failure.options}\n${failure.details}\nreplay: ${failure.replay}`,
+  );
+  assert.equal(failures.length, 0, reports.join('\n\n'));
+  assert.equal(summary.seeds, SEEDS);
+  assert.ok(summary.coverageProblem === '', summary.coverageProblem);
+});

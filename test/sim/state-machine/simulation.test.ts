@@ -1,0 +1,111 @@
+// Tests the replicated state machine under simulated faults, and that `eraft/simulation` detects bugs in a state
+// machine.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import {
+  FAULTS,
+  type SeededRandom,
+  type SimulationCheck,
+  type SimulationReport,
+  simulate,
+} from '../../../ts/simulation.js';
+import { ChecksumStateMachine, textOf } from '../../support/state-machine/state-machines.js';
+
+/**
+ * `command` and `query` generate the simulated clients' requests. A command is a number below 100, padded to a random
+ * length. The state machine's query takes no argument.
+ */
+const CORRECT_SETUP = {
+  stateMachine: () => new ChecksumStateMachine(),
+  command: (prng: SeededRandom) => String(prng.below(100)).padEnd(prng.below(300)),
+  query: () => undefined,
+};
+
+test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
+  const reports: SimulationReport[] = [];
+  for (const [seed, nodes] of [3, 3, 3, 3, 5, 1].entries())
+    reports.push(await simulate({ ...CORRECT_SETUP, seed, nodes }));
+  for (const fault of FAULTS)
+    assert.ok(
+      reports.some(({ faults }) => fault in faults),
+      fault,
+    );
+  for (const counterName of ['acknowledged', 'completedQueries', 'snapshots', 'restores', 'transfers'] as const)
+    assert.ok(
+      reports.some((report) => report[counterName] > 0),
+      counterName,
+    );
+});
+
+test('the same seed gives the same run, even concurrently with other runs', async () => {
+  const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...CORRECT_SETUP, seed, durationMs: 4_000 })));
+  assert.deepEqual(a, b);
+  // `trace` is a hash of the run's events.
+  assert.notEqual(a?.trace, c?.trace);
+});
+
+const { apply } = ChecksumStateMachine.prototype;
+/**
+ * For each bug, the simulator's check that must detect it, and the methods or properties that override those of a
+ * correct state machine.
+ */
+const BUGS: Record<
+  string,
+  [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]
+> = {
+  'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
+  'a query() that modifies the state': [
+    'determinism',
+    {
+      query() {
+        return this.sum++;
+      },
+    },
+  ],
+  'an apply() that throws': [
+    'exception',
+    {
+      apply(commands) {
+        return commands.some((c) => Number(textOf(c)) === 13) ? assert.fail() : apply.call(this, commands);
+      },
+    },
+  ],
+  'an apply() that ignores byteOffset': [
+    'determinism',
+    { apply: (commands) => commands.map(({ buffer }) => new Uint8Array(buffer)[0] ?? 0) },
+  ],
+  'an apply() that returns too few results': ['exception', { apply: () => [] }],
+  'a snapshot() that omits state': ['snapshot', { snapshot: () => [] }],
+  'a snapshot() that throws': ['snapshot', { snapshot: () => assert.fail() }],
+  'a concurrent snapshot that does not copy the state': ['snapshot', { concurrentSnapshot: true }],
+  'a restore() that ignores the snapshot': ['snapshot', { restore: async () => undefined }],
+  'a restore() that keeps the old state': [
+    'snapshot',
+    {
+      async restore(pieces) {
+        for await (const piece of pieces) this.sum ||= Number(textOf(piece));
+      },
+    },
+  ],
+};
+
+for (const [name, [check, bug]] of Object.entries(BUGS)) {
+  test(`the simulator detects ${name}`, async () => {
+    const stateMachine = () => Object.assign(new ChecksumStateMachine(), bug);
+    const run = simulate({ ...CORRECT_SETUP, stateMachine, seed: 1, durationMs: 5_000, faults: ['crash'] });
+    await assert.rejects(run, { name: 'SimulationFailure', check, seed: 1, message: /seed: 1/ });
+  });
+}
+
+test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
+  // An arbitrary condition that the checksum soon violates.
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), {
+    check: 'invariant',
+  });
+  // `createdAt` differs between nodes, but affects no result. `state` selects the data to compare, here the whole
+  // object.
+  const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (machine) => machine }), {
+    check: 'determinism',
+  });
+});

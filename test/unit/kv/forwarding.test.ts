@@ -1,0 +1,52 @@
+// Unit test of `Forwarder`, which passes a request to the leader's node and relays the response. It limits the number
+// of requests in flight. The fake network never delivers a response.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { PendingRequest } from '../../../ts/kv/pending-request.js';
+import { Forwarder, type ForwarderDeps } from '../../../ts/kv/routing/forwarder.js';
+import { Counters } from '../../../ts/kv/status/metrics.js';
+import { FRAME } from '../../../ts/proto/frame.js';
+import { REJECTOR } from '../../support/rejector.js';
+import { decodeResponse, errorCodeOrKind, readFrame } from '../../support/simulated/frames.js';
+
+function createForwarder(forwardFramesMax: number) {
+  const deps = {
+    network: { connected: () => true, send: () => true },
+    turns: { requestNetworkFlush: () => undefined },
+    clock: { now: () => 0 },
+    random: () => 0,
+    limits: { forwardFramesMax },
+    counters: new Counters(),
+  } as unknown as ForwarderDeps;
+  const forwarder = new Forwarder(deps);
+  const codes: string[] = [];
+  const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
+  const forward = (group = 1): PendingRequest => {
+    const pending = new PendingRequest(REJECTOR, { alive: true, reply }, FRAME.read, group, /* requestId */ 1, 1_000);
+    assert.equal(forwarder.forward(readFrame(['a']), pending, 2), true); // To node 2.
+    return pending;
+  };
+  return { forwarder, codes, forward };
+}
+
+test('a shard whose leader does not respond leaves forwarding slots for other shards', () => {
+  const { codes, forward } = createForwarder(16);
+  for (let i = 0; i < 16; i++) forward(/* group */ 2);
+  forward(/* group */ 3);
+  assert.deepEqual(codes, []);
+  forward(/* group */ 2);
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
+});
+
+test('a forwarded request whose response is lost frees its slot when it expires', () => {
+  const { forwarder, codes, forward } = createForwarder(2);
+  const unanswered = [forward(), forward()];
+  forwarder.tick();
+  forward();
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
+  for (const pending of unanswered) pending.expire();
+  forwarder.tick();
+  forward();
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
+  assert.equal(forwarder.pendingCount, 1);
+});

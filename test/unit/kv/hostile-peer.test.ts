@@ -1,0 +1,126 @@
+// An attacker impersonates a peer. An invalid Raft message must be rejected with an error, which closes the connection,
+// and must not make the node fail. `assertGolden(label, text)` compares an error text with the golden file next to this
+// file.
+//
+// Two message fields are not in the Raft paper. `session` is a number that the leader assigns to each follower, and
+// that the follower's replies echo. `round` numbers the ReadIndex rounds.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
+import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import type { Message } from '../../../ts/raft/index.js';
+import { type PeerError, refusedByPeer } from '../../../ts/transport/peer-error.js';
+import { goldenFile } from '../../support/golden.js';
+import { maskNumbers } from '../../support/messages.js';
+import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
+
+const assertGolden = goldenFile(import.meta.url);
+
+/**
+ * Delivers a Raft message to the node `message.to`. Returns the error text, or an empty string if the node accepts the
+ * message.
+ */
+function deliver(sim: Simulation, message: Message): string {
+  const frame = encodeRaftFrame([{ group: 1, message, recordBytes: 0 }]);
+  try {
+    sim
+      .node(message.to)
+      .peerEvents?.onFrame(message.from, PEER_FRAME.raft, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));
+    return '';
+  } catch (error) {
+    assert.ok(EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST', String(error));
+    return error.message;
+  }
+}
+
+test('a message with the maximum term is rejected, and later elections still succeed', async () => {
+  await using sim = await Simulation.start({ seed: 101 });
+  const leader = sim.waitForLeader();
+  const from = sim.ids.find((id) => id !== leader) ?? 0;
+  const maxTerm = Number.MAX_SAFE_INTEGER;
+  const header = { from, to: leader, term: maxTerm };
+  // `compactionLimit` is the index up to which the follower may compact its log.
+  const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
+  const logPosition = { index: 1, logTerm: 1 };
+  const messages: Message[] = [
+    { type: 'heartbeatReply', ...header, session: 1, index: 0, round: 0, health: 'healthy' },
+    { type: 'heartbeat', ...header, ...leaderFields },
+    { type: 'append', ...header, ...leaderFields, ...logPosition, entries: [], last: 1 },
+    { type: 'vote', ...header, ...logPosition, isTransfer: true },
+    { type: 'preVote', ...header, ...logPosition, isTransfer: false },
+    { type: 'voteReply', ...header, granted: false },
+    { type: 'timeoutNow', ...header },
+  ];
+  // In these labels, "the last term" is `maxTerm`.
+  for (const message of messages) assertGolden(`${message.type} of the last term`, maskNumbers(deliver(sim, message)));
+  await sim.crash(leader);
+  const newLeader = sim.waitForLeader(sim.ids.filter((id) => id !== leader));
+  assert.ok((sim.node(newLeader).raft?.term ?? maxTerm) < 100);
+});
+
+test('a message that contradicts the state of the leader is rejected, and the leader keeps its term', async () => {
+  await using sim = await Simulation.start({ seed: 102 });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');
+  const term = sim.node(leader).raft?.term ?? 0;
+  for (const from of sim.ids.filter((id) => id !== leader)) {
+    const header = { from, to: leader, term };
+    const reply = { ...header, index: 0, round: 0, health: 'healthy' } as const;
+    assertGolden(
+      'heartbeat to the leader of its term',
+      maskNumbers(deliver(sim, { type: 'heartbeat', ...header, session: 9, commit: 0, compactionLimit: 0, round: 0 })),
+    );
+    assertGolden(
+      'reply in an unknown session',
+      maskNumbers(deliver(sim, { type: 'heartbeatReply', ...reply, session: 2 ** 50 })),
+    );
+    // The leader numbers its sessions from 1, so its followers have sessions 1 and 2. A reply in the other follower's
+    // session is ignored. The error text is checked for every rejection, and whenever the session number equals the
+    // sender's id.
+    for (const session of [1, 2]) {
+      const rejection = deliver(sim, { type: 'heartbeatReply', ...reply, session, index: 1_000 });
+      if (session === from || rejection !== '')
+        assertGolden('acknowledgement of an unsent index', maskNumbers(rejection));
+    }
+  }
+  assert.equal(sim.node(leader).failure, null);
+  assert.equal(errorCodeOrKind(client.call(leader, readFrame(['k']))), 'values');
+  assert.equal(sim.node(leader).raft?.term, term);
+});
+
+test('when unauthenticated peers claim that a node was removed, the node shows this in its status and keeps replicating', async () => {
+  await using sim = await Simulation.start({ seed: 103 });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  const [target = 0, otherFollower = 0] = sim.ids.filter((id) => id !== leader);
+  const reason = `replica ${target} is no member of this cluster`;
+  // Tells `target` that both other nodes refuse its connections. Null clears the error.
+  const reportPeerError = (peerError: PeerError | null): void => {
+    for (const id of [leader, otherFollower]) sim.node(target).peerEvents?.onPeerError(id, peerError);
+  };
+  // `subjectNode` does not matter here.
+  reportPeerError(
+    refusedByPeer({ code: 'ERAFT_IDENTITY_MISMATCH', subjectNode: 0, reason }, /* isAuthenticated */ false),
+  );
+  assertGolden('status after peers report a removal', maskNumbers(sim.kvNode(target).service.status().problem ?? ''));
+  await sim.crash(otherFollower);
+  assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');
+  reportPeerError(null);
+  assert.equal(sim.kvNode(target).service.status().problem, undefined);
+});
+
+test('an append that contradicts a committed entry shows in the status, until a valid one arrives', async () => {
+  await using sim = await Simulation.start({ seed: 110 });
+  const from = sim.waitForLeader();
+  const to = sim.ids.find((id) => id !== from) ?? 0;
+  sim.run(500);
+  const term = (sim.node(to).raft?.term ?? 0) + 1;
+  const leaderFields = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
+  deliver(sim, { type: 'append', from, to, term, ...leaderFields, index: 1, logTerm: term, entries: [], last: 1 });
+  assert.notEqual(sim.kvNode(to).service.status().problem, undefined);
+  new FrameClient(sim).call(from, putFrame([{ key: 'k', value: 'v' }]));
+  sim.run(500);
+  assert.equal(sim.kvNode(to).service.status().problem, undefined);
+});

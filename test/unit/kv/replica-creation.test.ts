@@ -1,0 +1,225 @@
+// Replicas that are created on a node whose data directory was rolled back, or that start with an empty log. Neither
+// may cause the loss of an acknowledged write.
+//
+// A *rollback* replaces a data directory with an older copy. Each time a node starts, it stores a new random id (its
+// *incarnation*), which its peers remember. They detect a rollback because the copy lacks the latest id. The node then
+// *repairs* its log by fetching the lost entries. The meta group (group 1) stores cluster metadata, and all keys until
+// the first split. A split moves keys to a new *child* shard. `sim.hub` is the simulated network.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { loadAddon } from '../../../ts/storage/native.js';
+import { errorCodeOrKind, putFrame, readFrame } from '../../support/simulated/frames.js';
+import {
+  pauseApply,
+  replicaOn,
+  requestPlacement,
+  runForAsync,
+  runUntilAsync,
+  withGroup,
+} from '../../support/simulated/shards.js';
+import { FrameClient, Simulation } from '../../support/simulated/simulation.js';
+
+/** The shard that holds all user keys. The tests create it by splitting the meta group at the empty key. */
+const SHARD = 2;
+
+async function put(sim: Simulation, nodeId: number, value: string, shard = SHARD): Promise<void> {
+  const client = new FrameClient(sim);
+  const request = client.send(nodeId, withGroup(shard, putFrame([{ key: 'a', value }], { deadlineMs: 20_000 })));
+  await runUntilAsync(sim, () => client.responses.has(request), 'a response', 30_000);
+  assert.equal(errorCodeOrKind(client.responses.get(request) ?? { kind: 'other', frame: 0 }), 'written');
+}
+
+async function assertValue(sim: Simulation, nodeId: number, value: string): Promise<void> {
+  const client = new FrameClient(sim);
+  const request = client.send(nodeId, withGroup(SHARD, readFrame(['a'], { deadlineMs: 20_000 })));
+  await runUntilAsync(sim, () => client.responses.has(request), 'a response', 30_000);
+  const response = client.responses.get(request);
+  assert.deepEqual(response?.kind === 'values' && response.values, [value]);
+}
+
+/**
+ * Saves the copy of a node's data directory that `rollBack` restores. Then restarts the node, so that its peers record
+ * a newer incarnation than the copy has.
+ */
+async function copyDataDir(sim: Simulation, id: number): Promise<void> {
+  await sim.node(id).stop();
+  sim.node(id).copyDirectory();
+  await sim.start(id);
+  await runForAsync(sim, 1_000);
+}
+
+async function makeLeader(sim: Simulation, node: number): Promise<void> {
+  const isLeader = (): boolean => replicaOn(sim, node, SHARD)?.role === 'leader';
+  for (let i = 0; i < 20 && !isLeader(); i++) {
+    sim.node(sim.waitForLeader()).multiRaft?.sendPlacementCommand({ type: 'transferLeadership', group: SHARD, node });
+    await runForAsync(sim, 100);
+  }
+  assert.ok(isLeader(), `node ${node} does not lead the shard`);
+}
+
+interface ShardMembers {
+  readonly leader: number;
+  readonly lagging: number;
+  /** The node whose data directory will be replaced with an older copy. */
+  readonly rolledBack: number;
+}
+
+/**
+ * Commits a write on `leader` and `rolledBack` while `lagging` is down. Then restores the old data directory of
+ * `rolledBack`, and partitions `leader` from `lagging` so that `lagging` cannot catch up.
+ */
+async function writeThenRollBack(sim: Simulation, { leader, lagging, rolledBack }: ShardMembers): Promise<void> {
+  await makeLeader(sim, leader);
+  await sim.crash(lagging);
+  await put(sim, leader, 'confirmed');
+  await sim.node(rolledBack).stop();
+  sim.node(rolledBack).rollBack();
+  sim.hub.partitionOneWay(leader, lagging);
+  sim.hub.partitionOneWay(lagging, leader);
+}
+
+/**
+ * Asserts that the shard elects no leader while `leader`, the only node that still has the write, is down, and that the
+ * write is readable after it restarts.
+ */
+async function assertWriteSurvivesLeaderCrash(sim: Simulation, { leader, lagging }: ShardMembers): Promise<void> {
+  await sim.crash(leader);
+  sim.hub.healOneWay(leader, lagging);
+  sim.hub.healOneWay(lagging, leader);
+  await runForAsync(sim, 5_000);
+  assert.equal(replicaOn(sim, lagging, SHARD)?.leader, 0, 'elected a leader that lacks an acknowledged write');
+  await sim.start(leader);
+  await assertValue(sim, lagging, 'confirmed');
+}
+
+test('a node rolled back to before a split does not recreate its replica of the child shard as a voter', async () => {
+  await using sim = await Simulation.start({ seed: 941, ids: [1, 2, 3, 4, 5] });
+  const metaLeader = sim.waitForLeader();
+  const [leader = 0, lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== metaLeader);
+  const members = { leader, lagging, rolledBack };
+  await copyDataDir(sim, rolledBack);
+  await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
+  await writeThenRollBack(sim, members);
+  await sim.crash(leader); // The restart ends its leadership, which delays the repair of the shard on `rolledBack`.
+  for (const id of [leader, lagging, rolledBack]) await sim.start(id);
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
+    'the peers to report the rollback',
+  );
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false,
+    'the meta group replica to be repaired',
+  );
+  await runForAsync(sim, 100);
+  await assertWriteSurvivesLeaderCrash(sim, members);
+});
+
+test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async () => {
+  await using sim = await Simulation.start({ seed: 942, ids: [1, 2, 3, 4, 5] });
+  const metaLeader = sim.waitForLeader();
+  const [leader = 0, lagging = 0, rolledBack = 0, formerMember = 0] = sim.ids.filter((id) => id !== metaLeader);
+  const members = { leader, lagging, rolledBack };
+  await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, formerMember] });
+  // A removed replica leaves a durable mark, its tombstone.
+  await runUntilAsync(sim, () => sim.node(rolledBack).storage?.tombstones().length === 1, 'the replica to be removed');
+  await copyDataDir(sim, rolledBack);
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
+  await writeThenRollBack(sim, members);
+  for (const id of [lagging, rolledBack]) await sim.start(id);
+  await runUntilAsync(
+    sim,
+    () => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true,
+    'the peers to report the rollback',
+  );
+  // The leader is still running, and asks the node to create its missing replica. Stop waiting if the node does so.
+  const isRepairedOrRecreated = (): boolean =>
+    sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
+  await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
+  await assertWriteSurvivesLeaderCrash(sim, members);
+});
+
+const SEGMENT_BYTES = 128 * 1024;
+const SHORT_LOGS = { limits: { trailingLogBytes: 1 }, storage: { segmentBytes: SEGMENT_BYTES } };
+
+/**
+ * Splits the meta group so that only the leader creates the child shard. One follower appends the split entry, but
+ * crashes before applying it. The other is down during the split, and after its restart needs a snapshot that was taken
+ * after the split. Returns the leader and that second follower.
+ */
+async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader: number, snapshotReceiver: number]> {
+  const leader = sim.waitForLeader();
+  const [snapshotReceiver = 0, other = 0] = sim.ids.filter((id) => id !== leader);
+  await runForAsync(sim, 1_000);
+  const lastIndexAtCrash = replicaOn(sim, snapshotReceiver, 1)?.lastIndex ?? 0;
+  await sim.crash(snapshotReceiver);
+  // Write two WAL segments' worth of data to the meta group, so that its log can be compacted.
+  for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), /* shard */ 1);
+  pauseApply(sim, other, /* groupId */ 1);
+  void requestPlacement(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
+  await runUntilAsync(sim, () => replicaOn(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
+  void sim.node(leader).multiRaft?.compact();
+  await runUntilAsync(
+    sim,
+    () => (replicaOn(sim, leader, 1)?.inspect().raft.firstIndex ?? 0) > lastIndexAtCrash + 1,
+    'the log to be compacted past the crashed follower',
+  );
+  await sim.crash(other);
+  await sim.start(snapshotReceiver);
+  return [leader, snapshotReceiver];
+}
+
+test('a child shard forms a quorum with a member that skipped the split by installing a snapshot', async () => {
+  await using sim = await Simulation.start({ seed: 943, options: SHORT_LOGS });
+  const [leader, snapshotReceiver] = await skipSplitWithSnapshot(sim);
+  await put(sim, leader, 'after');
+  await assertValue(sim, snapshotReceiver, 'after');
+});
+
+test('a replica of a child shard does not campaign while its log is empty', async () => {
+  await using sim = await Simulation.start({ seed: 944, options: SHORT_LOGS });
+  const [leader, snapshotReceiver] = await skipSplitWithSnapshot(sim);
+  await runUntilAsync(
+    sim,
+    () => replicaOn(sim, snapshotReceiver, SHARD) !== undefined,
+    'the follower to create its replica of the child shard',
+  );
+  await sim.crash(leader);
+  const raft = replicaOn(sim, snapshotReceiver, SHARD)?.inspect().raft;
+  assert.equal(raft?.lastIndex, 0, 'the log must still be empty');
+  for (let i = 0; i < 50; i++) {
+    await runForAsync(sim, 100);
+    assert.equal(raft.role, 'follower');
+  }
+  await sim.start(leader);
+  await put(sim, leader, 'after');
+  await assertValue(sim, snapshotReceiver, 'after');
+});
+
+test('a node rolled back to a snapshot of its running volume elects no leader that lacks its writes', async (t) => {
+  // A simulated disk can be copied only while its node is down. A copy of a running node knows every incarnation.
+  t.mock.method(loadAddon().Engine.prototype, 'hasIncarnation', () => true);
+  await using sim = await Simulation.start({ seed: 945 });
+  const leader = sim.waitForLeader();
+  const [lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== leader);
+  await requestPlacement(sim, leader, { type: 'split', key: '' });
+  await put(sim, leader, 'old');
+  await copyDataDir(sim, rolledBack);
+  await makeLeader(sim, leader);
+  await sim.crash(lagging);
+  await put(sim, leader, 'confirmed');
+  await runForAsync(sim, 1_500); // A ping reports the write.
+  await sim.node(rolledBack).stop();
+  sim.node(rolledBack).rollBack();
+  await sim.start(rolledBack);
+  const isRepairing = (): boolean => sim.node(rolledBack).multiRaft?.cluster.isRepairingLog === true;
+  await runUntilAsync(sim, isRepairing, 'the rollback to be detected');
+  sim.hub.partitionOneWay(leader, lagging);
+  sim.hub.partitionOneWay(lagging, leader);
+  await sim.start(lagging);
+  await assertWriteSurvivesLeaderCrash(sim, { leader, lagging, rolledBack });
+  await runUntilAsync(sim, () => !isRepairing(), 'the repair to finish');
+});

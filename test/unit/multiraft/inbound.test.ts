@@ -1,0 +1,111 @@
+// Validation of records (encoded log entries) received from a leader. If an invalid record were committed, it would
+// permanently affect every replica. A record's header has its `time` (a clock in ms that the leader advances and stores
+// in the log) and its `firstRevision` (each command receives the next revision number). Neither may decrease or jump
+// far ahead: for `time`, the limit is 60 s. `goldenError(label, code)` checks an error's code, and compares its message
+// with the test's .golden file.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { InboundAppends, StagingArea } from '../../../ts/multiraft/log/log-tail.js';
+import { BufferPool } from '../../../ts/multiraft/log/staging.js';
+import { encodeGroupConf, initialConf } from '../../../ts/proto/group-conf.js';
+import type { Append } from '../../../ts/raft/messages.js';
+import {
+  type LogStore,
+  RECORD_HEADER_BYTES,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
+  RECORD_KINDS,
+} from '../../../ts/storage/index.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors } from '../../support/messages.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
+/** `count` is the number of commands in the record. */
+const VALID_RECORD = {
+  ...{ index: 8, term: 3, time: 5_000, firstRevision: 70, count: 2, kind: RECORD_KINDS.commands as number, group: 1 },
+  payload: new Uint8Array(8) as Uint8Array,
+};
+const LOG_END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
+
+/**
+ * Passes an append with one record after entry 7 to `InboundAppends`, and asserts that it is accepted.
+ *
+ * @param overrides - Changes the record's header fields or payload.
+ * @param logEnd - The position of the receiver's last record.
+ * @param hasPrevEntry - Whether the receiver's log contains entry 7.
+ */
+function receive(overrides: Partial<typeof VALID_RECORD>, logEnd = LOG_END, hasPrevEntry = true): void {
+  const { payload, ...record } = { ...VALID_RECORD, ...overrides };
+  const bytes = RECORD_HEADER_BYTES + payload.length;
+  // Replaces the native header parser: writes the header fields to `out`, and returns the number of records.
+  const inspectRecords: LogStore['inspectRecords'] = (_slab, _start, _end, out) => {
+    assert.equal(out.length, RECORD_INFO_LENGTH);
+    for (const [name, value] of Object.entries({ ...record, bytes }))
+      out[RECORD_INFO[name as keyof typeof RECORD_INFO]] = value;
+    return 1;
+  };
+  const recordBytes = new Uint8Array(bytes);
+  recordBytes.set(payload, RECORD_HEADER_BYTES);
+  // The Raft fields of the message. `session`, `compactionLimit` and `round` do not matter here.
+  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0, round: 0 };
+  // `accept` fills this list.
+  const entries: Append['entries'][number][] = [];
+  const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
+  new InboundAppends(
+    { inspectRecords } as LogStore,
+    new StagingArea(),
+    { version: '1.0.0', levelMin: 1, levelMax: 2 },
+    new BufferPool(),
+  ).accept({ group: 1, message, entries, start: 0, end: bytes }, recordBytes, logEnd, hasPrevEntry);
+  const conf = record.kind === RECORD_KINDS.conf ? { conf: { voters: [1], outgoing: [], learners: [] } } : {};
+  assert.deepEqual(entries, [{ index: 8, term: 3, bytes, ...conf }]);
+}
+
+/**
+ * Encodes a Raft configuration with the given feature level, which is like etcd's cluster version. The receiver
+ * supports levels 1 and 2. `since` is the eraft version that introduced the level.
+ */
+const confAtLevel = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
+
+test('a valid record that follows the end of the log is accepted', () => {
+  receive({});
+  receive({ time: LOG_END.time + 60_000 });
+  receive({ firstRevision: 70 + 2 ** 32 });
+  receive({ kind: RECORD_KINDS.conf, payload: confAtLevel(2) });
+});
+
+test('a record that no correct leader could produce is rejected with the reason', () => {
+  const invalid: [changes: Partial<typeof VALID_RECORD>, label: string][] = [
+    [{ index: 9 }, 'index gap'],
+    [{ kind: RECORD_KINDS.conf, payload: confAtLevel(3) }, 'unsupported feature level'],
+    [{ term: 4 }, 'wrong term'],
+    [{ time: 3_999 }, 'time goes back'],
+    [{ time: LOG_END.time + 60_001 }, 'time jumps ahead'],
+    [{ firstRevision: 69 }, 'revision too low'],
+    [{ firstRevision: 2 ** 52 }, 'revision too high'],
+    [{ group: 2 }, 'wrong group'],
+    [{ kind: 99 }, 'unknown kind'],
+    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(64).fill(0xff) }, 'corrupt configuration'],
+    [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(0) }, 'empty configuration'],
+  ];
+  for (const [overrides, label] of invalid) {
+    assert.throws(() => receive(overrides), goldenError(label, 'ERAFT_BAD_REQUEST'), label);
+  }
+});
+
+test('a record that overwrites entries may have a lower time and revision, but has the same upper bounds', () => {
+  const longerLog = { ...LOG_END, index: 9, nextRevision: 80 };
+  receive({ time: 1, firstRevision: 1 }, longerLog);
+  receive({ time: longerLog.time + 60_000 }, longerLog);
+  assert.throws(
+    () => receive({ time: longerLog.time + 60_001 }, longerLog),
+    goldenError('replacement: time jumps ahead', 'ERAFT_BAD_REQUEST'),
+  );
+  assert.throws(
+    () => receive({ firstRevision: 2 ** 52 }, longerLog),
+    goldenError('replacement: revision too high', 'ERAFT_BAD_REQUEST', { mentions: [80] }),
+  );
+  // If the log lacks the preceding entry, the bounds are not checked, because the Raft core rejects the append.
+  receive({ time: 2 ** 50, firstRevision: 2 ** 50 }, longerLog, /* hasPrevEntry */ false);
+});

@@ -1,0 +1,188 @@
+// Rollback detection. An *incarnation* is one start of a node, with a random id that is saved in its data directory.
+// Nodes remember their peers' incarnations and report them back in the *hello*, the handshake of a connection. If a
+// peer reports an incarnation that the node's directory lacks, the node was started from an older copy and must repair
+// its log. `markAllRecovered` records that this repair is complete.
+//
+// A peer records a node's new incarnation only once the node has *confirmed* the previous one by echoing it, which
+// takes one hello in each direction. In these tests, node 1 has start numbers from 1, node 2 from 100, and node 3 from
+// 200.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { Incarnations } from '../../../ts/multiraft/membership/incarnations.js';
+import type { PeerHello } from '../../../ts/proto/peer-hello.js';
+import { goldenFile } from '../../support/golden.js';
+import { maskNumbers } from '../../support/messages.js';
+
+const assertGolden = goldenFile(import.meta.url);
+
+/** A data directory that records its incarnations. A copy has only the incarnations that existed when it was made. */
+class FakeDataDir {
+  readonly incarnations: string[];
+  #savedState: Uint8Array;
+
+  constructor(incarnations: readonly string[] = [], savedState: Uint8Array = new Uint8Array(0)) {
+    this.incarnations = [...incarnations];
+    this.#savedState = savedState;
+  }
+
+  get current(): string {
+    return this.incarnations.at(-1) ?? '0'.repeat(16);
+  }
+
+  /** Simulates a start of the node, with an incarnation id derived from `startNumber`. */
+  open(startNumber: number): Incarnations {
+    this.incarnations.push(startNumber.toString(16).padStart(16, '0'));
+    return new Incarnations(this, /* fallbackId */ '');
+  }
+
+  copy(): FakeDataDir {
+    return new FakeDataDir(this.incarnations, this.#savedState);
+  }
+
+  has(incarnation: string): boolean {
+    return this.incarnations.includes(incarnation);
+  }
+
+  /** The bytes in which `Incarnations` persists its state. */
+  membershipRecord(): Uint8Array {
+    return this.#savedState;
+  }
+
+  setMembershipRecord(savedState: Uint8Array): void {
+    this.#savedState = savedState;
+  }
+}
+
+const directoryIdOf = (id: number): string => `${id}`.repeat(16);
+
+/** Returns the hello that node `from` sends to node `to`. */
+function buildHello(from: number, sender: Incarnations, to: number, directoryId = directoryIdOf(from)): PeerHello {
+  const { current } = sender;
+  const fields = {
+    node: from,
+    directoryId,
+    incarnation: current,
+    knownIncarnations: sender.incarnationsOf(to, directoryIdOf(to)),
+    confirmedIncarnation: sender.confirmFor(to),
+  };
+  return fields as PeerHello;
+}
+
+/**
+ * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
+ */
+function sendHello(
+  from: number,
+  sender: Incarnations,
+  to: number,
+  receiver: Incarnations,
+  directoryId = directoryIdOf(from),
+): string {
+  return receiver.onHello(buildHello(from, sender, to, directoryId));
+}
+
+test('a node that restarts repeatedly on the same data directory detects no rollback', () => {
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  let node2 = dir2.open(100);
+  for (let start = 1; start < 10; start++) {
+    const node1 = dir1.open(start);
+    if (start % 3 === 0) continue; // This incarnation contacts no peer.
+    if (start === 5) node2 = dir2.open(105);
+    assert.deepEqual(
+      [sendHello(1, node1, 2, node2), sendHello(2, node2, 1, node1), sendHello(1, node1, 2, node2)],
+      ['', '', ''],
+    );
+    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+  }
+});
+
+test('when two hellos cross, the node sends another one so that its peer records the new incarnation', () => {
+  const dir1 = new FakeDataDir();
+  const node2 = new FakeDataDir().open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  const node1 = dir1.open(2);
+  // Two hellos cross if each is built before the other one is received.
+  const crossing = [buildHello(1, node1, 2), buildHello(2, node2, 1)] as const;
+  node2.onHello(crossing[0]);
+  assert.ok(!node1.needsNewHello(2), 'no further hello is needed before one has been received');
+  node1.onHello(crossing[1]);
+  assert.notEqual(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+  assert.ok(node1.needsNewHello(2));
+  sendHello(1, node1, 2, node2);
+  assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), node1.current);
+  assert.ok(!node1.needsNewHello(2));
+});
+
+test('a node started from an older copy detects the rollback on every start until it is repaired', () => {
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  let node2 = dir2.open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  const oldCopy = dir1.copy();
+  const secondStart = dir1.open(2);
+  for (let i = 0; i < 2; i++) {
+    sendHello(2, node2, 1, secondStart);
+    sendHello(1, secondStart, 2, node2);
+  }
+  node2 = dir2.open(101); // Node 2 remembers the incarnations across its own restart.
+  for (const start of [3, 4]) {
+    const restored = oldCopy.open(start);
+    for (let i = 0; i < 2; i++) {
+      assert.equal(sendHello(1, restored, 2, node2), '');
+      assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
+    }
+    // Start 3 ends without a repair, so start 4 must detect the rollback again.
+    if (start === 3) continue;
+    restored.markAllRecovered();
+    assert.equal(sendHello(2, node2, 1, restored), '');
+    sendHello(1, restored, 2, node2);
+    assert.equal(node2.incarnationsOf(1, directoryIdOf(1)).at(-1), restored.current);
+  }
+  assert.equal(sendHello(2, node2, 1, oldCopy.open(5)), '', 'the start after the repair detects no rollback');
+});
+
+test('a completed repair is remembered, even if the node restarts before it contacts a peer', () => {
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  const node2 = dir2.open(100);
+  const oldCopy = dir1.copy();
+  sendHello(1, dir1.open(1), 2, node2);
+  const restored = oldCopy.open(2);
+  assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
+  restored.markAllRecovered();
+  assert.equal(sendHello(2, node2, 1, oldCopy.open(3)), '');
+});
+
+test("after a repair, an older copy of a peer's directory does not cause another rollback detection", () => {
+  const [dir1, dir2, dir3] = [new FakeDataDir(), new FakeDataDir(), new FakeDataDir()];
+  const node3 = dir3.open(200);
+  const oldCopy = dir1.copy();
+  let oldCopyOfDir2 = dir2;
+  for (const start of [1, 2, 3]) {
+    const node1 = dir1.open(start);
+    const node2 = dir2.open(100 + start);
+    for (let i = 0; i < 2; i++) {
+      for (const [id, other] of [
+        [2, node2],
+        [3, node3],
+      ] as const) {
+        sendHello(id, other, 1, node1);
+        sendHello(1, node1, id, other);
+      }
+    }
+    if (start === 2) oldCopyOfDir2 = dir2.copy();
+  }
+  const node1 = oldCopy.open(4);
+  assertGolden('older copy of a data directory', maskNumbers(sendHello(3, node3, 1, node1)));
+  sendHello(2, dir2.open(104), 1, node1);
+  node1.markAllRecovered();
+  assert.equal(sendHello(2, oldCopyOfDir2.open(105), 1, node1), '');
+});
+
+test('incarnations recorded for one directory id are not reported to a node with another directory id', () => {
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  const node2 = dir2.open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), []);
+  const fresh = new FakeDataDir().open(7);
+  sendHello(1, fresh, 2, node2, 'f'.repeat(16));
+  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), [fresh.current]);
+});

@@ -1,0 +1,101 @@
+// The log retention policy: up to which index the log is compacted. A limit of -1 means no limit. `trailingLogBytes` is
+// how much of the newest log is kept when a limit is exceeded. `retainAfterIndex` is the index of a snapshot that is
+// being sent to a follower. To keep the entries after it, the log may grow to `logLimitFactor` times its limit. `total`
+// sums the logs of all Raft groups on the node.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { compactionIndex, type RetentionInput } from '../../../ts/multiraft/log/retention.js';
+
+/**
+ * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all
+ * entries, and the slowest member's log ends at index 20 (`compactionLimit`).
+ */
+function compactionIndexFor(
+  overrides: Partial<Omit<RetentionInput, 'limits' | 'raft'>> &
+    Partial<RetentionInput['limits']> & { compactionLimit?: number },
+): number {
+  const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, compactionLimit = 20, ...rest } = overrides;
+  const raft = {
+    compactionLimit,
+    firstIndex: 1,
+    lastIndex: 100,
+    logBytes: 1_000,
+    // The index after which `bytes` bytes of log remain.
+    suffixStart: (bytes: number) => 100 - Math.floor(bytes / 10),
+  };
+  const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
+  return compactionIndex({
+    raft,
+    total: { groupCount: 1, bytes: 1_000, entries: 100 },
+    limits,
+    flushedIndex: 100,
+    retainAfterIndex: Number.POSITIVE_INFINITY,
+    logLimitFactor: 2,
+    isRequested: false,
+    ...rest,
+  });
+}
+
+test('within its limit, the log is retained for the slowest member', () => {
+  assert.equal(compactionIndexFor({}), 20);
+  assert.equal(compactionIndexFor({ maxLogBytes: 1_000 }), 20);
+});
+
+test('above the byte or entry limit, only the trailing part of the log is retained', () => {
+  assert.equal(compactionIndexFor({ maxLogBytes: 999 }), 70);
+  assert.equal(compactionIndexFor({ maxLogEntries: 99 }), 70);
+  assert.equal(compactionIndexFor({ maxLogEntries: 10 }), 95, 'a low entry limit retains less than trailingLogBytes');
+  assert.equal(
+    compactionIndexFor({ maxLogBytes: 998, trailingLogBytes: 5_000 }),
+    51,
+    'at most half of the limit is retained',
+  );
+  assert.equal(
+    compactionIndexFor({ maxLogBytes: 998, compactionLimit: 90 }),
+    90,
+    'entries that all members have are compacted',
+  );
+});
+
+test('without a limit, the log is retained for the slowest member unless compaction is requested', () => {
+  assert.equal(compactionIndexFor({ maxLogBytes: -1 }), 20);
+  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true }), 70);
+});
+
+test("the log is never compacted past the store's flushed index", () => {
+  for (const isRequested of [false, true])
+    assert.equal(compactionIndexFor({ maxLogBytes: 0, isRequested, flushedIndex: 7 }), 7);
+});
+
+test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
+  assert.equal(compactionIndexFor({ maxLogBytes: 999, retainAfterIndex: 50 }), 50);
+  assert.equal(compactionIndexFor({ maxLogBytes: -1, isRequested: true, retainAfterIndex: 50 }), 50);
+  // The log exceeds twice the limit, so the snapshot is disregarded, and only half of the limit (24 entries) is kept.
+  assert.equal(compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50 }), 76);
+  assert.equal(
+    // The factor doubles each time a follower has to start over with a newer snapshot.
+    compactionIndexFor({ maxLogBytes: 499, retainAfterIndex: 50, logLimitFactor: 4 }),
+    50,
+    'the limit is extended after a snapshot became obsolete',
+  );
+  assert.equal(compactionIndexFor({ maxLogEntries: 49, retainAfterIndex: 50 }), 76);
+  assert.equal(
+    compactionIndexFor({ retainAfterIndex: 5 }),
+    5,
+    'entries are retained even if all other members have them',
+  );
+});
+
+test('with several groups, the limits and the trailing bytes are shared among them', () => {
+  assert.equal(compactionIndexFor({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 } }), 20);
+  assert.equal(
+    compactionIndexFor({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }),
+    97,
+  );
+  const nextToBusyGroup = { total: { groupCount: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
+  assert.equal(
+    compactionIndexFor(nextToBusyGroup),
+    20,
+    'a small log is retained even if another group exceeds the limit',
+  );
+});

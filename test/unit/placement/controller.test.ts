@@ -1,0 +1,73 @@
+// The placement controller moves shards (key ranges, one Raft group each) to their target nodes. These tests check the
+// commands that it sends to a cluster that never executes them.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { PlacementController } from '../../../ts/placement/controller.js';
+import { ShardMapCache } from '../../../ts/placement/shard-map-cache.js';
+import type { ControlMessage, ShardDescriptor } from '../../../ts/proto/control-messages.js';
+import { initialConf } from '../../../ts/proto/group-conf.js';
+import { MemorySystemKeys } from './memory-system-keys.js';
+
+const MINUTE_MS = 60_000;
+
+/**
+ * Creates a controller for shards that are all on node 1. `targetNodes` maps each shard's group id to the node that an
+ * operator has pinned it to, so that the controller must move it there.
+ */
+function setUpController(targetNodes: Readonly<Record<number, number>>) {
+  // Node 1's view of the shards.
+  const shardMap = new ShardMapCache(1);
+  const groups = Object.keys(targetNodes).map(Number);
+  for (const [i, group] of groups.entries()) {
+    // The shards cover ['', '1'), ['1', '2') and so on. An empty bound means unbounded.
+    const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
+    const descriptor = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
+    shardMap.merge({
+      ...descriptor,
+      term: 1,
+      index: 1,
+      confIndex: 1,
+      hasSteppedDown: false,
+      system: false,
+    } satisfies ShardDescriptor);
+  }
+  const pins = Object.entries(targetNodes).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
+  const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }));
+  let commands: ControlMessage[] = [];
+  const controller = new PlacementController({
+    shardMap,
+    // The cluster's metadata: one replica per shard, and the pins. The meta group (group 1) would store it.
+    systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
+    metaGroupId: 1,
+    shardsPerNodeMax: 100,
+    metaGroupConf: () => initialConf([1, 2, 3]),
+    isSharded: () => true,
+    isLeader: () => true,
+    nodes: () => nodes,
+    sendCommand: (command) => commands.push(command),
+    loadReportIntervalMs: 2_000,
+    scheduleTick: () => undefined,
+    logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
+  });
+  let now = 0;
+  /**
+   * Advances time by `ms`, and returns the groups that received a `place` command, which starts a move, during that
+   * time.
+   */
+  const runFor = async (ms: number): Promise<number[]> => {
+    commands = [];
+    for (const end = now + ms; now < end; now += 1_000) {
+      controller.tick(now);
+      await new Promise(setImmediate);
+    }
+    return [...new Set(commands.filter(({ type }) => type === 'place').map(({ group }) => group))].sort();
+  };
+  return { runFor };
+}
+
+test('at most two shards move at a time, and a stuck move stops blocking others after ten minutes', async () => {
+  const { runFor } = setUpController({ 2: 2, 3: 2, 4: 3 });
+  assert.deepEqual(await runFor(9 * MINUTE_MS), [2, 3]);
+  assert.deepEqual(await runFor(2 * MINUTE_MS), [2, 3, 4]);
+});

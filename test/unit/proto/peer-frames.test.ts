@@ -1,0 +1,280 @@
+// Round-trip and corruption tests of the frames between nodes. A frame has a fixed-size *prefix* with lengths and
+// checksums, a *head* with the encoded message, and an optional *tail* with bulk data, such as log records.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ByteBuffer } from 'flatbuffers';
+import { EraftError } from '../../../ts/base/errors.js';
+import { decodeGroupConf, encodeGroupConf, type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
+import {
+  checkPeerBody,
+  decodeForward,
+  decodeRaftFrame,
+  encodeForward,
+  encodeRaftFrame,
+  type OutgoingMessage,
+  PEER_FRAME,
+  PEER_PREFIX_BYTES,
+  readPeerPrefix,
+  stampPeerFrameSequence,
+} from '../../../ts/proto/peer-frames.js';
+import {
+  decodePeerHello,
+  decodePeerRefusal,
+  encodePeerHello,
+  encodePeerRefusal,
+  KNOWN_INCARNATIONS_MAX,
+} from '../../../ts/proto/peer-hello.js';
+import { HEALTH, type Message } from '../../../ts/raft/messages.js';
+import { fc } from '../../support/fast-check.js';
+import { Forward } from '../../support/proto/generated/peer/forward.js';
+import { RaftFrame } from '../../support/proto/generated/peer/raft-frame.js';
+
+const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
+const id = fc.integer({ min: 1, max: 0xffff_ffff });
+const envelope = { from: id, to: id, term: number };
+// `session` is the leader's replication session with the follower, and `round` the latest ReadIndex round.
+const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
+
+const message: fc.Arbitrary<Message> = fc.oneof(
+  fc.record({
+    type: fc.constantFrom('preVote' as const, 'vote' as const),
+    ...envelope,
+    index: number,
+    logTerm: number,
+    isTransfer: fc.boolean(),
+  }),
+  fc.record({ type: fc.constant('timeoutNow' as const), ...envelope }),
+  fc.record({
+    type: fc.constantFrom('preVoteReply' as const, 'voteReply' as const),
+    ...envelope,
+    granted: fc.boolean(),
+  }),
+  fc
+    .record({ ...leaderFields, index: fc.nat(), logTerm: number, count: fc.nat({ max: 9 }) })
+    .map(({ count, ...m }): Message => ({ type: 'append', ...m, entries: [], last: m.index + count })),
+  fc.record({ type: fc.constant('heartbeat' as const), ...leaderFields }),
+  fc.record({ type: fc.constant('snapshot' as const), ...leaderFields, index: number, logTerm: number }),
+  fc.record({
+    type: fc.constant('appendReply' as const),
+    ...envelope,
+    session: number,
+    granted: fc.boolean(),
+    index: number,
+    hintIndex: number,
+    hintTerm: number,
+    round: number,
+    health: fc.constantFrom(...HEALTH),
+  }),
+  fc.record({
+    type: fc.constant('heartbeatReply' as const),
+    ...envelope,
+    session: number,
+    index: number,
+    round: number,
+    health: fc.constantFrom(...HEALTH),
+  }),
+);
+
+/** A message with its group, and the size of its log records in the tail. Only a non-empty append has records. */
+const outgoing: fc.Arbitrary<OutgoingMessage> = fc
+  .record({ group: id, message, recordBytes: fc.integer({ min: 1, max: 5000 }) })
+  .map((item) => ({
+    ...item,
+    recordBytes: item.message.type === 'append' && item.message.last > item.message.index ? item.recordBytes : 0,
+  }));
+
+const EMPTY = new Uint8Array(0);
+
+/**
+ * Gives the frame an arbitrary sequence number, as its connection would, verifies its checksums, and returns its head.
+ */
+function headOf(frame: Uint8Array, tail = EMPTY): Uint8Array {
+  stampPeerFrameSequence(frame, 5);
+  const prefix = readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 0xffff_ffff);
+  assert.equal(prefix.sequence, 5);
+  const head = frame.subarray(PEER_PREFIX_BYTES, PEER_PREFIX_BYTES + prefix.headLength);
+  checkPeerBody(prefix, head, tail);
+  return head;
+}
+
+const isMalformed = (error: unknown): boolean => EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST';
+
+test('Raft messages decode to the encoded values, with the offsets of their records in the frame tail', () => {
+  fc.assert(
+    fc.property(fc.array(outgoing, { maxLength: 20 }), (messages) => {
+      const frame = encodeRaftFrame(messages);
+      const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
+      const decoded = decodeRaftFrame(headOf(frame), tail);
+      assert.deepEqual(
+        decoded.map(({ group, message, start, end }) => ({ group, message, recordBytes: end - start })),
+        messages.map((m) => ({ ...m, message: { ...m.message } })),
+      );
+      assert.equal(decoded.at(-1)?.end ?? 0, tail);
+    }),
+  );
+});
+
+test('Raft and forward frames from the hand-written encoders are read correctly by the generated code', () => {
+  fc.assert(
+    fc.property(fc.array(outgoing, { maxLength: 5 }), (messages) => {
+      const table = RaftFrame.getRootAsRaftFrame(new ByteBuffer(headOf(encodeRaftFrame(messages))));
+      assert.equal(table.messagesLength(), messages.length);
+      for (const [i, { group, message, recordBytes }] of messages.entries()) {
+        const read = table.messages(i);
+        assert.equal(read?.group(), group);
+        assert.equal(read?.from(), BigInt(message.from));
+        assert.equal(read?.term(), BigInt(message.term));
+        assert.equal(read?.recordBytes(), recordBytes);
+      }
+    }),
+  );
+  const forward = Forward.getRootAsForward(
+    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { requestId: 2 ** 52 + 7, deadlineMs: 9 }, EMPTY))),
+  );
+  assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
+});
+
+test('a corrupt frame head fails its checksum, and decoding it anyway throws nothing but ERAFT_BAD_REQUEST', () => {
+  fc.assert(
+    fc.property(
+      fc.array(outgoing, { maxLength: 4 }),
+      fc.nat(),
+      fc.integer({ min: 1, max: 255 }),
+      (messages, at, xorMask) => {
+        const frame = encodeRaftFrame(messages);
+        const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
+        stampPeerFrameSequence(frame, 0);
+        const prefix = readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 0xffff_ffff);
+        const head = frame.slice(PEER_PREFIX_BYTES);
+        head[at % head.length] = (head[at % head.length] ?? 0) ^ xorMask;
+        assert.throws(() => checkPeerBody(prefix, head, EMPTY), isMalformed);
+        try {
+          decodeRaftFrame(head, tail);
+        } catch (error) {
+          assert.ok(isMalformed(error), String(error));
+        }
+      },
+    ),
+  );
+});
+
+test('random bytes as a frame head or prefix either decode or throw ERAFT_BAD_REQUEST', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 300 }), fc.nat({ max: 1000 }), (bytes, tail) => {
+      const attempts = [
+        () => decodeRaftFrame(bytes, tail),
+        () => decodeForward(bytes),
+        () => decodePeerHello(bytes),
+        () => decodePeerRefusal(bytes),
+        () => bytes.length >= PEER_PREFIX_BYTES && readPeerPrefix(bytes, /* offset */ 0, /* frameBytesMax */ 1000),
+      ];
+      for (const attempt of attempts) {
+        try {
+          attempt();
+        } catch (error) {
+          assert.ok(isMalformed(error), String(error));
+        }
+      }
+    }),
+    { numRuns: 500 },
+  );
+});
+
+test('a peer hello and a group configuration decode to the encoded values', () => {
+  // A hello is the handshake between two nodes. Its data directory ids and incarnations (the ids of process starts) are
+  // all 16 hex digits.
+  const directoryId = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map((n) => n.toString(16).padStart(16, '0'));
+  fc.assert(
+    fc.property(
+      fc.record({
+        version: fc.string(),
+        levelMax: id,
+        bootstrapId: fc.string(),
+        cluster: fc.string(),
+        node: id,
+        directoryId,
+        to: id,
+        clientAddress: fc.string(),
+        peerAddress: fc.string(),
+        isUninitialized: fc.boolean(),
+        knownDirectoryId: fc.option(directoryId),
+        incarnation: directoryId,
+        knownIncarnations: fc.array(directoryId, { maxLength: KNOWN_INCARNATIONS_MAX }),
+        confirmedIncarnation: fc.option(directoryId),
+        members: fc.array(id, { maxLength: 128 }),
+        nextId: id,
+        term: fc.maxSafeNat(),
+        isLogDamaged: fc.boolean(),
+        hasHeardIntactQuorum: fc.boolean(),
+        knownDurablePosition: fc.option(
+          fc.record({ group: id, replica: fc.maxSafeNat(), index: fc.maxSafeNat() }, { noNullPrototype: true }),
+          { nil: undefined },
+        ),
+        voters: fc.array(fc.nat(), { maxLength: 31 }),
+        outgoing: fc.array(fc.nat(), { maxLength: 31 }),
+        frameBytesMax: id,
+        labels: fc.dictionary(fc.string(), fc.string(), { maxKeys: 16, noNullPrototype: true }),
+      }),
+      (hello) => assert.deepEqual(decodePeerHello(headOf(encodePeerHello(hello))), { ...hello }),
+    ),
+  );
+  const conf: GroupConf = {
+    members: new Map([
+      [1, { directoryId: '00000000000000ff', role: ROLE.voter, address: 'one:2470' }],
+      [2, { directoryId: 'ffffffffffffffff', role: ROLE.voter | ROLE.outgoing, address: '' }],
+      [3, { directoryId: null, role: ROLE.learner, address: '[::1]:2470' }],
+    ]),
+    nextId: 9,
+    voters: 5,
+    level: { number: 7, since: '1.2.3' },
+    parent: 4,
+  };
+  // The decoder must ignore trailing padding.
+  const padded = new Uint8Array([...encodeGroupConf(conf), 0, 0, 0, 0]);
+  assert.deepEqual(decodeGroupConf(padded), conf);
+});
+
+test('a peer rejection decodes to the encoded values', () => {
+  const refusal = { code: 'ERAFT_DUPLICATE_NODE', subjectNode: 3, reason: 'two of them' } as const;
+  assert.deepEqual(decodePeerRefusal(headOf(encodePeerRefusal(refusal))), refusal);
+});
+
+test('flipping any single bit of a forwarded request frame is detected', () => {
+  const tail = Buffer.from('PUT key value');
+  const frame = encodeForward(PEER_FRAME.forwardRequest, { requestId: 7, deadlineMs: 9 }, tail);
+  stampPeerFrameSequence(frame, 3);
+  const wire = Buffer.concat([frame, tail]);
+  for (let bit = 0; bit < wire.length * 8; bit++) {
+    const changed = Buffer.from(wire);
+    changed[bit >> 3] = (changed[bit >> 3] ?? 0) ^ (1 << (bit & 7));
+    const read = (): void => {
+      const prefix = readPeerPrefix(changed, /* offset */ 0, /* frameBytesMax */ 1000);
+      const tailAt = PEER_PREFIX_BYTES + prefix.headLength;
+      checkPeerBody(prefix, changed.subarray(PEER_PREFIX_BYTES, tailAt), changed.subarray(tailAt));
+    };
+    assert.throws(read, isMalformed, `bit ${bit}`);
+  }
+});
+
+test('a frame prefix with an excessive length is rejected before the body is read', () => {
+  // Builds only a prefix. `length` is the size of head and tail together.
+  const frame = (length: number, headLength: number): Buffer => {
+    const prefix = Buffer.alloc(PEER_PREFIX_BYTES);
+    prefix.writeUInt32LE(length, 0);
+    prefix.writeUInt32LE(headLength, 4);
+    prefix[12] = PEER_FRAME.raft;
+    prefix[13] = 2; // The format version.
+    stampPeerFrameSequence(prefix, 0);
+    return prefix;
+  };
+  assert.throws(() => readPeerPrefix(frame(1001, 0), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+  assert.throws(() => readPeerPrefix(frame(10, 11), /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+  assert.equal(readPeerPrefix(frame(1000, 1000), /* offset */ 0, /* frameBytesMax */ 1000).length, 1000);
+});
+
+test('a frame of version 1 is rejected, because its sender cannot answer pings or clock requests', () => {
+  const frame = encodeForward(PEER_FRAME.forwardReply, { requestId: 1, deadlineMs: 0 }, new Uint8Array(0));
+  frame[13] = 1;
+  stampPeerFrameSequence(frame, 0);
+  assert.throws(() => readPeerPrefix(frame, /* offset */ 0, /* frameBytesMax */ 1000), isMalformed);
+});

@@ -1,0 +1,109 @@
+// Revocations on nodes that crash, or that cannot store the user table.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
+import { assertMentions, rejectionMessage } from '../../support/messages.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { fillDisk } from '../../support/simulated/simulation.js';
+
+const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
+
+/** Opens three nodes with access control. Node 1 leads. */
+async function open(seed: number): Promise<ShardedHarness> {
+  const harness = await ShardedHarness.open({
+    seed,
+    nodes: 3,
+    splits: '',
+    options: { auth: true, rootToken: ROOT_TOKEN },
+  });
+  await harness.runUntilDone(harness.cluster.lead(1));
+  return harness;
+}
+
+/** Adds a user on all disks. Returns a function that tells whether node 3 accepts the user's token. */
+async function addUser(harness: ShardedHarness, user: string): Promise<() => boolean> {
+  const { users } = harness.client;
+  await harness.runUntilDone(users.add(user, {}));
+  const { token: secret } = await harness.runUntilDone(users.issue(user));
+  await harness.runUntilDone(users.confirm());
+  const connection = { protocol: 'http', socket: {}, credentials: { user, secret } } as const;
+  return () => !EraftError.is(harness.sim.kvNode(3).service.access.authenticate(connection));
+}
+
+test('a node that has refused a token still refuses it after a crash, without a quorum', async (t) => {
+  await using harness = await open(7201);
+  const [acceptsAda, acceptsEve] = [await addUser(harness, 'ada'), await addUser(harness, 'eve')];
+  const { stateMachine } = harness.sim.node(3).storage ?? assert.fail();
+  const flush = stateMachine.flush.bind(stateMachine);
+  t.mock.method(stateMachine, 'flush', () =>
+    harness
+      .sleep(100)
+      .then(flush)
+      .catch(() => undefined),
+  );
+  harness.client.users.remove('eve').catch(() => undefined);
+  await harness.runUntil(() => !acceptsEve(), 'node 3 to refuse the token');
+  await harness.crash(1, 2, 3);
+  await harness.start(3);
+  await harness.runUntil(acceptsAda, 'node 3 to load its users', 5_000);
+  assert.equal(acceptsEve(), false);
+});
+
+test('a node that crashes just after a membership change loads its users without a quorum', async () => {
+  await using harness = await open(7205);
+  const acceptsAda = await addUser(harness, 'ada');
+  const confIndex = () => harness.sim.node(3).multiRaft?.membership.index;
+  const before = confIndex();
+  harness.cluster.setVoters(5).catch(() => undefined);
+  await harness.runUntil(() => confIndex() !== before, 'node 3 to adopt the configuration');
+  await harness.runFor(20);
+  await harness.crash(1, 2, 3);
+  await harness.start(3);
+  await harness.runUntil(acceptsAda, 'node 3 to load its users', 5_000);
+});
+
+test('concurrent user changes do not wait for the disk one after another', async (t) => {
+  await using harness = await open(7204);
+  for (const id of harness.sim.ids)
+    t.mock.method(harness.sim.node(id).storage?.stateMachine ?? assert.fail(), 'flush', () => undefined);
+  const add = (i: number) => harness.client.users.add(`user${i}`, {}, { timeoutMs: 5_000 });
+  await harness.runUntilDone(Promise.all(Array.from({ length: 10 }, (_, i) => add(i))));
+});
+
+for (const [disk, limitMs] of [
+  ['full', 100],
+  ['stalled', 100],
+  ['slow', 1_100],
+] as const) {
+  test(`a node with a ${disk} disk enforces a revocation within ${limitMs} ms, but does not confirm it`, async (t) => {
+    await using harness = await open(7202);
+    const acceptsEve = await addUser(harness, 'eve');
+    const node = harness.sim.node(3);
+    t.mock.method(node.storage?.stateMachine ?? assert.fail(), 'flush', () => undefined);
+    if (disk === 'full') fillDisk(harness.sim, 3);
+    node.isDiskStalled = disk === 'stalled';
+    await harness.runUntilDone(harness.textKv.put('k', 'v'));
+    await harness.runFor(3_000);
+    const removal = assert.rejects(harness.client.users.remove('eve'), { code: 'ERAFT_UNCONFIRMED' });
+    await harness.runUntil(() => !acceptsEve(), 'node 3 to refuse the token', limitMs);
+    await harness.runUntilDone(removal);
+  });
+}
+
+test('a revocation names the rebuild that a diverged replica needs before it can confirm', async () => {
+  await using harness = await open(7203);
+  const { users, cluster } = harness.client;
+  await harness.runUntilDone(harness.textKv.put('k', 'b'));
+  const acceptsEve = await addUser(harness, 'eve');
+  harness.sim.node(3).hasAlteredData = true;
+  assert.equal(harness.sim.node(3).storage?.alterValue(1, 'k'), true);
+  await harness.runUntilDone(cluster.check());
+  for (const call of [() => users.remove('eve'), () => users.confirm()])
+    assertMentions(
+      await rejectionMessage(harness.runUntilDone(call()), 'ERAFT_UNCONFIRMED'),
+      'eraft shard rebuild 1 3',
+    );
+  assert.equal(acceptsEve(), false);
+  await harness.runUntilDone(cluster.rebuild(1, 3));
+  await harness.runUntilDone(users.confirm());
+});

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { applySettings, describeOptions, drawOptions, overridesOf } from '../../simulation/options.js';
+import { replayCommand } from '../../simulation/run-seed.js';
+
+test('a seed determines all options, and the replay command includes the overrides', () => {
+  const drawn = drawOptions(17);
+  assert.deepEqual(drawOptions(17), drawn);
+  const changed = applySettings(drawn, ['nodes=2', 'faults=crash,pause', 'healAll=false', 'loss=0.5']);
+  assert.deepEqual([changed.nodes, changed.faults, changed.healAll, changed.loss], [2, ['crash', 'pause'], false, 0.5]);
+  assert.equal(changed.keys, drawn.keys);
+  assert.deepEqual(applySettings(drawn, overridesOf(changed)), changed);
+  assert.match(replayCommand(changed), /^npm run test:simulate -- --seed 17 .*--set 'faults=crash,pause'/);
+  assert.equal(replayCommand(drawn), 'npm run test:simulate -- --seed 17');
+  assert.match(describeOptions(changed), /seed=17 nodes=2 faults=crash,pause/);
+});
+
+test('an unknown option or an invalid value is rejected', () => {
+  for (const setting of ['node=3', 'nodes=three', 'nodes=', 'faults=fire'])
+    assert.throws(() => applySettings(drawOptions(1), [setting]), Error, setting);
+});
+
+test('options vary between seeds, and every fault is drawn for some of them', () => {
+  const drawn = Array.from({ length: 200 }, (_, i) => drawOptions(i));
+  for (const name of ['nodes', 'clients', 'segmentBytes', 'loss', 'electionTimeoutMs', 'maxLogBytes'] as const)
+    assert.ok(new Set(drawn.map((options) => options[name])).size >= 3, name);
+  const counts = new Map<string, number>();
+  for (const { faults } of drawn) for (const fault of faults) counts.set(fault, (counts.get(fault) ?? 0) + 1);
+  for (const [fault, count] of counts) assert.ok(count > 20 && count < 180, `${fault}: ${count} of 200`);
+});

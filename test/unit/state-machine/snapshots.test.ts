@@ -1,0 +1,153 @@
+// Tests snapshots of an application's state machine, concurrently with commands and failures.
+//
+// Snapshots and the journal (the sequence of committed commands) are stored as keys of a private key-value store, which
+// `JournalStore` accesses.
+//
+// `ListStateMachine` appends each command to a list, and any query returns that list. `fixture.open(name)` opens a node
+// on the data directory with that name.
+import assert from 'node:assert/strict';
+import { Readable } from 'node:stream';
+import { test } from 'node:test';
+import { LocalTransport } from '../../../ts/client/local-transport.js';
+import { KvNode } from '../../../ts/kv/kv-node.js';
+import { JournalStore } from '../../../ts/state-machine/journal-store.js';
+import { packChunks, unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
+import { fc } from '../../support/fast-check.js';
+import { FAST_OPTIONS, Fixture, threePeers } from '../../support/state-machine/fixture.js';
+import { createGate, ListStateMachine } from '../../support/state-machine/state-machines.js';
+
+/**
+ * A state machine whose snapshot blocks until the test calls `resume.open()`. A gate is a promise (`opened`) with the
+ * function that resolves it (`open`).
+ */
+class SlowSnapshotStateMachine extends ListStateMachine {
+  readonly snapshotStarted = createGate();
+  readonly resume = createGate();
+  /** If true, commands are applied while a snapshot is being read, so the snapshot must work on a copy. */
+  concurrentSnapshot = false;
+
+  override snapshot(): AsyncIterable<string> {
+    this.snapshotStarted.open();
+    return this.#yieldAfterResume(this.concurrentSnapshot ? [...this.items] : this.items);
+  }
+
+  async *#yieldAfterResume(items: string[]): AsyncGenerator<string> {
+    await this.resume.opened;
+    yield* items;
+  }
+}
+
+test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
+  const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
+    assert.deepEqual(
+      // Pieces are the parts that a state machine's snapshot yields. They are stored in fixed-size chunks, each piece
+      // with a 4-byte length prefix.
+      await Readable.from(
+        unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length),
+      ).toArray(),
+      pieces,
+    ),
+  );
+  await fc.assert(property);
+});
+
+test('commands are applied during a concurrent snapshot, and are not included in it', async () => {
+  await using fixture = new Fixture();
+  const slow = Object.assign(new SlowSnapshotStateMachine(), { concurrentSnapshot: true });
+  const node = await fixture.open('a', { stateMachine: slow });
+  await node.propose('before');
+  const snapshotDone = node.snapshot();
+  await slow.snapshotStarted.opened;
+  await node.propose('during');
+  slow.resume.open();
+  await snapshotDone;
+  await node.close();
+  assert.deepEqual(await (await fixture.open('a')).query(null), ['before', 'during']);
+});
+
+test('a snapshot that newer snapshots have superseded is discarded, and its replica catches up', async () => {
+  await using fixture = new Fixture();
+  const slow = new SlowSnapshotStateMachine();
+  const { one, two } = await fixture.openCluster({ 2: slow });
+  await two.propose('a');
+  const superseded = assert.rejects(two.snapshot(), { code: 'ERAFT_SNAPSHOT_LOST' });
+  await slow.snapshotStarted.opened;
+  for (const item of 'bcde') {
+    await one.propose(item);
+    await one.snapshot();
+  }
+  await assert.rejects(two.query(null, { timeoutMs: 100 }), { retryable: true });
+  assert.deepEqual(await two.query(null, { consistency: 'stale' }), ['a']);
+  slow.resume.open();
+  await superseded;
+  assert.deepEqual(await two.query(null), [...'abcde']);
+});
+
+test('a snapshot that throws midway emits snapshotFailed and loses no commands', async () => {
+  await using fixture = new Fixture();
+  const stateMachine = new ListStateMachine();
+  stateMachine.snapshot = function* () {
+    yield 'x'.repeat(1_000_000);
+    throw new Error('ouch');
+  };
+  const node = await fixture.open('a', { stateMachine, snapshotAfterBytes: 1 });
+  const failure = new Promise((resolve) => node.once('snapshotFailed', resolve));
+  await node.propose('a');
+  assert.match(String(await failure), /ouch/);
+  await node.propose('b');
+  await node.close();
+  const reopened = await fixture.open('a');
+  assert.deepEqual(await reopened.query(null), ['a', 'b']);
+  await reopened.snapshot();
+  await reopened.close();
+  assert.deepEqual(await (await fixture.open('a')).query(null), ['a', 'b']);
+});
+
+test('only the latest snapshot and the commands since the previous snapshot are kept', async () => {
+  await using fixture = new Fixture();
+  const node = await fixture.open('a');
+  for (const item of 'abcde') {
+    await node.propose(item);
+    await node.snapshot();
+  }
+  await node.close();
+  await using kvNode = await KvNode.open({ dir: fixture.dir('a'), kind: 'stateMachine', ...FAST_OPTIONS });
+  await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  let keyPrefixes = '';
+  for await (const { key } of journalStore.scan()) keyPrefixes += String.fromCharCode(key[0] ?? 0);
+  // The first letters of the keys: c is a snapshot chunk, h the snapshot's head (metadata), j the last journal
+  // position, j again one batch of commands, and w the key that says which snapshot may be written.
+  assert.equal(keyPrefixes, 'chjjw');
+
+  const head = await journalStore.readCurrentSnapshot('stale');
+  // Deletes the chunks of all snapshots up to the current one.
+  await journalStore.dropChunks(0, head.id + 1, /* chunkBytes */ 1);
+  // Chunks are read from the applied state, so wait until the deletion is applied.
+  await journalStore.readCurrentSnapshot('linearizable');
+  await assert.rejects(
+    journalStore.chunks(head).next(),
+    { code: 'ERAFT_SNAPSHOT_LOST' },
+    'deleted chunks must not be read as an empty snapshot',
+  );
+});
+
+test('a journal append fails if its key would belong to another shard', async () => {
+  await using fixture = new Fixture();
+  await using kvNode = await KvNode.open({ dir: fixture.dir('a'), ...FAST_OPTIONS });
+  await using journalStore = new JournalStore({ transport: new LocalTransport(kvNode.service), ...FAST_OPTIONS });
+  // `add` returns the position of the appended batch.
+  assert.equal(await journalStore.add(new Uint8Array(1), {}), 1);
+  // Separates the key `j` (the last position) from the keys `j<position>` (the batches).
+  await journalStore.cluster.split('j\0');
+  await assert.rejects(journalStore.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });
+  assert.equal(await journalStore.lastPosition({}), 1);
+});
+
+test('the members of a new cluster can be opened one at a time', async () => {
+  await using fixture = new Fixture();
+  const peers = await threePeers();
+  const first = await fixture.open(1, { id: 1, peers });
+  for (const id of [2, 3]) await fixture.open(id, { id, peers });
+  await first.propose('a');
+  assert.deepEqual(await first.query(null), ['a']);
+});
