@@ -82,7 +82,7 @@ export const ERRORS = {
   ERAFT_KEY_LOCKED: { wire: 19, retryable: true, outcome: 'not-applied' },
   /** Other writes changed what a `transaction` had read, in every attempt until its `timeoutMs` had passed. */
   ERAFT_CONFLICT: { wire: 90, retryable: true, outcome: 'not-applied' },
-  /** The callback of a `transaction` ran for longer than `timeoutMs`. */
+  /** The callback of a `transaction`, or the source of `putAll`, took longer than `timeoutMs`. */
   ERAFT_DEADLINE_EXCEEDED: { wire: 91, retryable: true, outcome: 'not-applied' },
 
   // ---- Invalid requests

@@ -60,7 +60,7 @@ export interface CallLocation {
  * One API call. It is settled exactly once: by a response, its deadline, its abort signal or the closing of the client.
  */
 export abstract class Call {
-  /** The time at which the call times out, on the clock of `PendingCalls`. It may be extended, but not shortened. */
+  /** The time at which the call times out, on the clock of `PendingCalls`. It is never shortened. */
   deadline: number;
   /** The timeout that restarts whenever the call's queue advances. Undefined if the deadline is fixed. */
   queueTimeoutMs: number | undefined;
@@ -239,12 +239,12 @@ export class PendingCalls {
     while (this.#first !== undefined) this.cancel(this.#first, createError);
   }
 
-  /** The last time at which the timeout of a pending call started or restarted. Fixed deadlines are left out. */
-  get lastRestartAt(): number {
+  /** The last time at which the queue of a pending call advanced, or at which its timeout restarted. */
+  get lastProgressAt(): number {
     let latest = NEVER;
     for (let call = this.#first; call !== undefined; call = call.next) {
-      call.extendDeadline();
-      if (call.queueTimeoutMs !== undefined) latest = Math.max(latest, call.deadline - call.queueTimeoutMs);
+      const restartedAt = call.queueTimeoutMs === undefined ? NEVER : call.deadline - call.queueTimeoutMs;
+      latest = Math.max(latest, restartedAt, call.location?.advancedAt(call.turn) ?? NEVER);
     }
     return latest;
   }
@@ -391,7 +391,7 @@ export class ClientLifecycle implements ChannelListener {
     this.#closedReason ??= closedError();
     await new Promise<void>((resolve) => {
       const onTimeout = (): void => {
-        const remainingMs = this.#pending.lastRestartAt + timeoutMs - this.#keepAliveClock.now();
+        const remainingMs = this.#pending.lastProgressAt + timeoutMs - this.#keepAliveClock.now();
         if (waitsForQueues && remainingMs > 0) timer = this.#keepAliveClock.after(Math.ceil(remainingMs), onTimeout);
         else resolve();
       };

@@ -20,7 +20,10 @@ export interface ClientOptions {
    * first node that responds.
    */
   cluster?: string;
-  /** The timeout in milliseconds for `connect`, and for calls that do not set their own. Default: 5,000. */
+  /**
+   * The timeout in milliseconds for `connect`, and the time for which a call without its own `timeoutMs` may make no
+   * progress. Default: 5,000.
+   */
   timeoutMs?: number;
   /**
    * Enables TLS; see docs/how-to/deploy/certificates.md. `{}` trusts the default certificate authorities of Node.js.

@@ -57,8 +57,8 @@ export interface KeyValueClientOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * True if the calls come from the application, which decides how much memory they may use. The queues then have no
-   * default limits, and a call's timeout restarts while its queue advances. A listener, whose calls come from untrusted
-   * clients, must leave this false.
+   * default limits, and the default timeout restarts while a call's queue advances. A listener, whose calls come from
+   * untrusted clients, must leave this false.
    */
   readonly waitsInQueue?: boolean;
   /**
@@ -121,7 +121,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
     this.#extension = extension;
     this.cluster = new ClusterAdmin(admin);
     this.users = new UserAdmin(admin, options.random);
-    this.#redis = new RedisCommands(extension.redis, this.users, extension.timeoutMs);
+    this.#redis = new RedisCommands(extension.redis, this.users);
   }
 
   /** @internal */
@@ -179,7 +179,7 @@ export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['byt
   /**
    * Makes every node take a snapshot and discard the log up to it, and waits until all have finished.
    *
-   * @param options.timeoutMs - Applies to each progress request, not to the whole compaction.
+   * @param options.timeoutMs - The deadline of the whole call. Without it, the call waits while the nodes respond.
    * @returns One result per node. Its `state` is `done`, `unreachable`, or `failed` with the cause in `problem`.
    * @example
    * for (const { state } of await client.compact()) console.log(state);
@@ -274,6 +274,7 @@ function createComponents(options: KeyValueClientOptions) {
       singleRequests,
       lifecycle,
       turn,
+      keepAliveClock,
       timeoutMs,
       waitsInQueue,
       traceSource,

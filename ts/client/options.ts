@@ -62,7 +62,7 @@ export function ttlFlags(options: TtlOptions | undefined): number {
 }
 
 /** Returns the validated timeout, or `defaultMs` if it is absent. */
-export function validateTimeout(timeoutMs: unknown, defaultMs: number): number {
+export function validateTimeout<D extends number | undefined>(timeoutMs: unknown, defaultMs: D): number | D {
   if (timeoutMs === undefined) return defaultMs;
   if (typeof timeoutMs !== 'number') throw new TypeError('timeoutMs must be a number');
   if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX))

@@ -1,4 +1,5 @@
 // Implements `KeyValue.putAll`: reads entries from an iterable only as fast as the cluster stores them.
+import type { Clock } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
 import { COMMAND_HEADER_BYTES } from '../proto/command-batch.js';
@@ -16,11 +17,18 @@ const ENTRY_FIELDS = ['key', 'value', 'ttlMs', 'revision'];
 /** Starts one put and returns the bytes of its key and value. It either throws, or calls one of the callbacks later. */
 type SubmitPut<E> = (entry: E, onStored: () => void, onFailed: (error: unknown) => void) => number;
 
+interface LoadLimits {
+  readonly signal: AbortSignal | undefined;
+  /** The time on `clock` at which the whole load fails. */
+  readonly deadline: number | undefined;
+  readonly clock: Clock;
+}
+
 export async function putAll<E extends object>(
   entries: Iterable<E> | AsyncIterable<E>,
   submit: SubmitPut<E>,
   backlog: WriteBacklog,
-  signal: AbortSignal | undefined,
+  limits: LoadLimits,
 ): Promise<{ count: number }> {
   if (
     typeof entries !== 'object' ||
@@ -28,7 +36,7 @@ export async function putAll<E extends object>(
     !(Symbol.iterator in entries || Symbol.asyncIterator in entries)
   )
     throw new TypeError('entries must be an iterable or async iterable of { key, value }');
-  return { count: await new BulkLoad(submit, backlog).run(entries, signal) };
+  return { count: await new BulkLoad(submit, backlog).run(entries, limits) };
 }
 
 class BulkLoad<E extends object> {
@@ -53,15 +61,17 @@ class BulkLoad<E extends object> {
     this.#submit = submit;
   }
 
-  async run(entries: Iterable<E> | AsyncIterable<E>, signal: AbortSignal | undefined): Promise<number> {
+  async run(entries: Iterable<E> | AsyncIterable<E>, { signal, deadline, clock }: LoadLimits): Promise<number> {
     const stop = (error: unknown): void => this.#fail(this.#submittedCount, error);
     const removeAbortListener = onAbort(signal, () => signal && stop(abortError(signal, 'not-applied')));
+    const timer = deadline === undefined ? undefined : clock.after(deadline - clock.now(), () => stop(deadlineError()));
     // Reading is not awaited, because an idle source must not delay the report of a failure.
     await new Promise<void>((resolve) => {
       this.#onFinished = resolve;
       this.#read(entries).catch(stop);
     });
     removeAbortListener();
+    timer?.cancel();
     if (this.#failure === undefined) return this.#submittedCount;
     // Leaving the loop in `#read` closes the source, but an idle stream keeps that loop waiting.
     if ('pipe' in entries && 'destroy' in entries && typeof entries.destroy === 'function') entries.destroy();
@@ -127,6 +137,10 @@ class BulkLoad<E extends object> {
     this.#resumeReading = undefined;
     if (this.#pendingCount === 0 && (this.#isExhausted || this.#failure !== undefined)) this.#onFinished?.();
   }
+}
+
+function deadlineError(): EraftError {
+  return new EraftError('ERAFT_DEADLINE_EXCEEDED', 'the entries did not end within timeoutMs. Raise or omit it');
 }
 
 /** Returns the error for a load that changed nothing. An EraftError is copied, because other calls may share it. */

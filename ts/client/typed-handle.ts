@@ -2,6 +2,7 @@
 // which sends it to the right shard. See key-value.ts for the documentation of the methods.
 
 import type { Bytes } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
 import { type TraceSource, traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/connection-frames.js';
@@ -103,6 +104,7 @@ export interface KeyValueServices {
   readonly singleRequests: SingleRequests;
   readonly lifecycle: ClientLifecycle;
   readonly turn: Turn;
+  readonly keepAliveClock: Clock;
   readonly timeoutMs: number;
   /** See `KeyValueClientOptions.waitsInQueue`. */
   readonly waitsInQueue: boolean;
@@ -292,15 +294,21 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   ): Promise<{ count: number }> {
     return traced(this.#services.traceSource, 'putAll', undefined, async () => {
       validateOptionNames('putAll', options, CALL_OPTION_NAMES);
-      this.#assertOpenAndGetDeadline(options);
+      const end = this.#assertOpenAndGetDeadline(options);
+      const deadline = options?.timeoutMs === undefined ? undefined : end;
       const submit = (entry: PutEntry<Input<K>, Input<V>>, resolve: Resolve, reject: Reject): number => {
         const key = this.#codec.encodeKey(entry.key);
         const value = this.#codec.encodeValue(entry.value);
         const commands = [createCommand(COMMAND.put, key, value, validateTtl(entry))];
-        this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, commands, options);
+        this.#write(resolve, reject, REVISION_ONLY_DECODER, NO_RESULT_KEYS, commands, options, deadline);
         return Buffer.byteLength(key) + Buffer.byteLength(value);
       };
-      return await putAll(entries, submit, this.#services.backlog, this.#getSignalOrThrowIfAborted(options));
+      const { backlog, keepAliveClock: clock } = this.#services;
+      return await putAll(entries, submit, backlog, {
+        signal: this.#getSignalOrThrowIfAborted(options),
+        deadline,
+        clock,
+      });
     });
   }
 
@@ -315,7 +323,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
         range,
         options.limit ?? Number.POSITIVE_INFINITY,
         validateFlag(options.reverse, 'reverse'),
-        validateTimeout(options.timeoutMs, this.#services.timeoutMs),
+        options.timeoutMs === undefined ? this.#services.timeoutMs : undefined,
       );
       // No commands are passed, because `deletion` produces one for each step.
       this.#write(resolve, reject, deleteRangeDecoderFor(deletion), NO_RESULT_KEYS, [], options);
@@ -412,10 +420,11 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     resultKeys: readonly RetainedBytes[],
     commands: readonly Command[],
     options: CallOptions | undefined,
+    sharedDeadline?: number,
   ): void {
     const signal = this.#getSignalOrThrowIfAborted(options);
     const deadline = this.#assertOpenAndGetDeadline(options);
-    const call = new WriteCall(deadline, resolve, reject, decoder, this.#codec, resultKeys);
+    const call = new WriteCall(sharedDeadline ?? deadline, resolve, reject, decoder, this.#codec, resultKeys);
     call.queueTimeoutMs = this.#queueTimeoutMs(options);
     this.#services.writes.submit(call, commands, signal);
   }
@@ -429,12 +438,15 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   #assertOpenAndGetDeadline(options: CallOptions | undefined): number {
-    this.#services.lifecycle.assertOpen();
-    return this.#services.turn.now() + validateTimeout(options?.timeoutMs, this.#services.timeoutMs);
+    const { lifecycle, turn, keepAliveClock, timeoutMs } = this.#services;
+    lifecycle.assertOpen();
+    if (options?.timeoutMs === undefined) return turn.now() + timeoutMs;
+    // The turn may have started long ago, and nothing extends this deadline.
+    return keepAliveClock.now() + validateTimeout(options.timeoutMs, timeoutMs);
   }
 
   #queueTimeoutMs(options: CallOptions | undefined): number | undefined {
-    return this.#services.waitsInQueue ? (options?.timeoutMs ?? this.#services.timeoutMs) : undefined;
+    return this.#services.waitsInQueue && options?.timeoutMs === undefined ? this.#services.timeoutMs : undefined;
   }
 
   // Locks, status and closing.

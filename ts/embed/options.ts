@@ -67,7 +67,7 @@ export interface NodeOptions {
   readonly labels?: NodeLabels | undefined;
   /** Distinguishes clusters that use the same node ids. It cannot be changed later. Default: `'eraft'`. */
   readonly clusterName?: string | undefined;
-  /** The timeout in milliseconds for calls that do not set their own. Default: 5,000. */
+  /** The time in milliseconds for which a call without its own `timeoutMs` may make no progress. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
   /**
    * Enables access control: clients of `serve` must authenticate, and joining the cluster requires an administrator's

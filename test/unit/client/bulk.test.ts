@@ -19,11 +19,11 @@ import { errorSummary } from './outcome-helpers.js';
 const statesOf = (calls: Tracked<unknown>[]) => [...new Set(calls.map(({ state }) => state))];
 
 /** Returns a client of two shards, with one write per batch. `serve` answers one request for the key 'a' per second. */
-async function slowCluster(waitsInQueue = true, limits = TEST_LIMITS) {
+async function slowCluster(waitsInQueue = true, limits = TEST_LIMITS, batchCommandsMax = 1) {
   const fixture = createFixtureFor(new FakeCluster(), { waitsInQueue });
   const { kv, model, transport, clock } = fixture;
   model.split('m');
-  transport.up({ ...limits, batchCommandsMax: 1 });
+  transport.up({ ...limits, batchCommandsMax });
   for (const key of ['a', 'z']) void kv.put(key, '');
   await clock.advance(100);
   const held: Buffer[] = [];
@@ -67,6 +67,75 @@ test('queued writes time out one timeout after their queue stops, and a signal e
   assert.deepEqual(statesOf(unserved), ['pending']);
   await clock.advance(1);
   assert.deepEqual(statesOf(unserved), ['rejected']);
+});
+
+type Client = Awaited<ReturnType<typeof slowCluster>>['kv'];
+const never = new Promise<never>(() => undefined);
+async function* idleSource() {
+  yield { key: 'a', value: '' };
+  await never;
+}
+
+/** Every method of a client that takes `timeoutMs` and returns a promise. */
+const TIMED_CALLS: Record<string, (kv: Client, options: { timeoutMs: number }) => Promise<unknown>> = {
+  get: (kv, options) => kv.get('a', options),
+  getEntry: (kv, options) => kv.getEntry('a', options),
+  has: (kv, options) => kv.has('a', options),
+  holder: (kv, options) => kv.holder('a', options),
+  getMany: (kv, options) => kv.getMany(['a', 'b'], options),
+  'getMany of two shards': (kv, options) => kv.getMany(['a', 'z'], options),
+  'scan page': (kv, options) => kv.scan({ prefix: 'z', ...options }).page(),
+  snapshot: (kv, options) => kv.snapshot(options),
+  put: (kv, options) => kv.put('a', '', options),
+  delete: (kv, options) => kv.delete('a', options),
+  append: (kv, options) => kv.append('a', '', options),
+  increment: (kv, options) => kv.increment('b', 1, options),
+  touch: (kv, options) => kv.touch('a', 1, options),
+  compareAndSwap: (kv, options) => kv.compareAndSwap({ key: 'a', value: '' }, '', options),
+  transact: (kv, options) => kv.transact([{ put: 'a', value: '' }], options),
+  deleteRange: (kv, options) => kv.deleteRange({ prefix: 'a', ...options }),
+  putAll: (kv, options) => kv.putAll([{ key: 'a', value: '' }], options),
+  'putAll of an idle source': (kv, options) => kv.putAll(idleSource(), options),
+  'transaction that reads': (kv, options) => kv.transaction((tx) => tx.get('a'), options),
+  'transaction that writes': (kv, options) => kv.transaction((tx) => tx.put('a', ''), options),
+  'transaction whose callback hangs': (kv, options) => kv.transaction(() => never, options),
+  lock: (kv, options) => kv.lock('b', options),
+  redis: (kv, options) => kv.redis(['INCR', 'b'], options),
+  status: (kv, options) => kv.status(options),
+  compact: (kv, options) => kv.compact(options),
+  check: (kv, options) => kv.cluster.check(options),
+};
+
+for (const [name, start] of Object.entries(TIMED_CALLS))
+  test(`${name} fails at its explicit timeout, although its queue advances`, async () => {
+    const { kv, clock, serve, appendMany } = await slowCluster(true, TEST_LIMITS, /* batchCommandsMax */ 3);
+    const backlog = appendMany().flatMap((append, minRevision) => [append, track(kv.get('a', { minRevision }))]);
+    const call = track(start(kv, { timeoutMs: 3_500 }));
+    await serve(3);
+    assert.equal(call.state, 'pending');
+    await clock.advance(505);
+    assert.ok(EraftError.is(call.error), call.state);
+    assert.ok(backlog.every(({ state }) => state !== 'rejected'));
+  });
+
+test('an explicit timeout starts with the call, not with its turn', async () => {
+  const { kv, clock } = await slowCluster();
+  track(kv.put('a', ''));
+  track(kv.put('a', ''));
+  const now = clock.now.bind(clock);
+  clock.now = () => now() + 200;
+  const put = track(kv.put('a', '', { timeoutMs: 100 }));
+  clock.now = now;
+  await clock.advance(299);
+  assert.equal(put.state, 'pending');
+});
+
+test('close() waits for calls with a long explicit timeout while their queue advances', async () => {
+  const { kv, serve } = await slowCluster();
+  const puts = Array.from({ length: 20 }, () => track(kv.put('a', '', { timeoutMs: 60_000 })));
+  track(kv.close());
+  await serve(20);
+  assert.deepEqual(statesOf(puts), ['fulfilled']);
 });
 
 test("a listener's client keeps fixed deadlines", async () => {

@@ -58,15 +58,15 @@ test('with a limit above that of one command, each key is counted once although 
   assert.deepEqual(await remainingKeys(fixture), []);
 });
 
-test('the timeout applies to each step, and a failure reports the number of deleted keys', async () => {
+test('the default timeout applies to each step, and a failure reports the number of deleted keys', async () => {
   const fixture = await createLargeRange();
   const { clock, transport, kv } = fixture;
   onSteps(fixture, (index, frame) => {
     if (index === 2) return new EraftError('ERAFT_FORBIDDEN', 'no');
-    clock.after(80, () => transport.respondAsync(frame));
+    clock.after(3_000, () => transport.respondAsync(frame));
     return 'hold';
   });
-  const deletion = kv.deleteRange({ prefix: 'k', timeoutMs: 100 });
+  const deletion = kv.deleteRange({ prefix: 'k' });
   const later = track(kv.put(keyAt(0), ''));
   const { error } = await runUntilSettled(fixture, deletion);
   assert.ok(EraftError.is(error));
@@ -75,21 +75,33 @@ test('the timeout applies to each step, and a failure reports the number of dele
   assert.equal(later.state, 'fulfilled');
 });
 
-test('writes that wait for a deletion do not time out while its steps are faster than their timeout', async () => {
+test('the steps of a deletion extend the default timeout of a write that waits for it, but no deadline', async () => {
+  const fixture = await createLargeRange();
+  const { clock, transport, kv } = fixture;
+  onSteps(fixture, (_, frame) => {
+    clock.after(3_000, () => transport.respondAsync(frame));
+    return 'hold';
+  });
+  const deletion = kv.deleteRange({ prefix: 'k' });
+  const writes = [undefined, 5_000].map((timeoutMs) => track(kv.put(`k${timeoutMs}`, '', { timeoutMs })));
+  await runUntilSettled(fixture, deletion);
+  assert.deepEqual(await remainingKeys(fixture), ['kundefined']);
+  assert.deepEqual(
+    writes.map(({ state }) => state),
+    ['fulfilled', 'rejected'],
+  );
+});
+
+test('an explicit timeout limits all steps of a deletion together', async () => {
   const fixture = await createLargeRange();
   const { clock, transport, kv } = fixture;
   onSteps(fixture, (_, frame) => {
     clock.after(80, () => transport.respondAsync(frame));
     return 'hold';
   });
-  const deletion = kv.deleteRange({ prefix: 'k' });
-  const writes = [100, 50].map((timeoutMs) => track(kv.put(`k${timeoutMs}`, '', { timeoutMs })));
-  await runUntilSettled(fixture, deletion);
-  assert.deepEqual(await remainingKeys(fixture), ['k100']);
-  assert.deepEqual(
-    writes.map(({ state }) => state),
-    ['fulfilled', 'rejected'],
-  );
+  const { error } = await runUntilSettled(fixture, kv.deleteRange({ prefix: 'k', timeoutMs: 200 }));
+  assert.ok(EraftError.is(error));
+  assert.deepEqual([error.outcome, error.deletedCount], ['unknown', 10_000]);
 });
 
 test('a deletion that its log entry has no budget for is sent again before later writes', async () => {

@@ -16,7 +16,7 @@ export interface ShardedFixture extends Fixture<FakeCluster> {
  * still has a single shard. The lists of sent frames and applied commands start empty.
  */
 export async function createShardedFixture(keys: readonly string[], ...splitKeys: string[]): Promise<ShardedFixture> {
-  const fixture = createFixtureFor(new FakeCluster());
+  const fixture = createFixtureFor(new FakeCluster(), { waitsInQueue: true });
   for (const key of keys) void fixture.kv.put(key, `v${key}`);
   await fixture.clock.runUntilIdle();
   if (splitKeys.length > 0) fixture.model.split(...splitKeys);

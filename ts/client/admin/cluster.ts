@@ -236,7 +236,8 @@ export interface Cluster {
    * the setting; `backupStatus` shows when the first point is complete. See docs/how-to/operate/continuous-backup.md.
    *
    * @param backup - Replaces the whole setting. `null` turns backup off, and leaves the files in the target.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of another
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the leader cannot use the target, or it holds the backups of
+   * another
    *   cluster. The setting is then unchanged.
    * @example
    * await client.cluster.setBackup({ target: 's3://backups/production', retentionMs: 30 * 86_400_000 });
@@ -260,7 +261,7 @@ export interface Cluster {
    * node. It stops if it is aborted.
    *
    * @param options.shard - Checks only this shard.
-   * @param options.timeoutMs - Limits the wait for each response, not the whole check.
+   * @param options.timeoutMs - The deadline of the whole check. Without it, the call waits while the nodes respond.
    * @returns One result for each shard. A mismatch or an unavailable shard is a result, not an error.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the shard does not exist.
    * @example
@@ -276,7 +277,7 @@ export interface Cluster {
    * @param node - The id of the node that has the replica.
    * @param options.from - The id of the node whose data you trust. It must lead the shard throughout the rebuild.
    *   Without it, a check must first show that another replica has the same data as the leader.
-   * @param options.timeoutMs - Limits the wait for each response, not the whole rebuild.
+   * @param options.timeoutMs - The deadline of the whole rebuild. Without it, the call waits while the nodes respond.
    * @returns The file with the old data, and the result of the check.
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the node has no such replica or is unreachable, the old data
    *   cannot be saved, the shard has no quorum without the replica, or the leader is neither confirmed nor `from`.
@@ -297,7 +298,8 @@ export interface Cluster {
    * @throws RangeError if `limit`, `before` or `type` is invalid.
    * @throws {@link EraftError} `ERAFT_FORBIDDEN` if the user may not see the state of the cluster.
    * @example
-   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user, message);
+   * for (const { user, message } of await client.cluster.events({ type: 'range-deletion' })) console.log(user,
+   * message);
    */
   events(options?: CallOptions & EventFilter): Promise<readonly ClusterEvent[]>;
 
@@ -326,7 +328,7 @@ export class ClusterAdmin implements Cluster {
     if (type !== undefined && (typeof type !== 'string' || ringOf(type) < 0))
       throw new RangeError(`type must be one of ${EVENT_TYPES.join(', ')}`);
     const frame = encodeJson({ limit, before, type }, FRAME.events, META_GROUP, /* requestId */ 0);
-    const send = this.#requests.sender(callOptions);
+    const { send } = this.#requests.begin(callOptions);
     return (await send('the request to list events', FRAME.events, FRAME.eventsReply, frame, decodeEventsReply)).events;
   }
 
@@ -471,7 +473,9 @@ export class ClusterAdmin implements Cluster {
     options: CallOptions | undefined,
   ): Promise<MembersReply> {
     const frame = encodeMembersRequest(request);
-    return this.#requests.sender(options)(description, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
+    return this.#requests
+      .begin(options)
+      .send(description, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
   }
 
   #sendPlacementRequest(
@@ -481,7 +485,7 @@ export class ClusterAdmin implements Cluster {
   ): Promise<Configuration> {
     const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
     const frame = encodePlacementRequest(request);
-    return this.#requests.sender(options)(description, FRAME.placement, FRAME.configuration, frame, decode);
+    return this.#requests.begin(options).send(description, FRAME.placement, FRAME.configuration, frame, decode);
   }
 }
 

@@ -9,7 +9,7 @@ import {
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeShardMap, encodeShardsRequest } from '../../proto/shard-map.js';
 import type { CallOptions } from '../key-value.js';
-import type { AdminRequests } from './maintenance.js';
+import type { AdminCall, AdminRequests } from './maintenance.js';
 
 /** Bounds of the interval at which the progress is polled. */
 const POLL_MS_MIN = 5;
@@ -35,27 +35,24 @@ export async function checkShards(
   shard: number | undefined,
   options: CallOptions | undefined,
 ): Promise<readonly ShardCheck[]> {
+  const call = requests.begin(options);
   const checks = new Map<number, ShardCheck>();
   for (;;) {
     // The shards are listed again after each round, because they may have split in the meantime.
-    const groups = await listGroups(requests, options);
+    const groups = await listGroups(call);
     if (shard !== undefined) assertExists(groups, shard);
     const unchecked = (shard === undefined ? groups : [shard]).filter((group) => !checks.has(group));
     if (unchecked.length === 0) return [...checks.values()];
-    for (const group of unchecked) checks.set(group, await checkShard(requests, group, options));
+    for (const group of unchecked) checks.set(group, await checkShard(call, group, requests.randomJobId()));
   }
 }
 
-async function checkShard(
-  requests: AdminRequests,
-  shard: number,
-  options: CallOptions | undefined,
-): Promise<ShardCheck> {
+async function checkShard(call: AdminCall, shard: number, id: number): Promise<ShardCheck> {
   try {
-    return (await pollUntilDone(requests, shard, { type: 'check', id: requests.randomJobId() }, options)).check;
+    return (await pollUntilDone(call, shard, { type: 'check', id })).check;
   } catch (error) {
-    if (!EraftError.is(error) || (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT'))
-      throw error;
+    if (call.isPastDeadline() || !EraftError.is(error)) throw error;
+    if (error.code !== 'ERAFT_UNAVAILABLE' && error.code !== 'ERAFT_READ_TIMEOUT') throw error;
     return { shard, outcome: 'incomplete', index: 0, diverged: [], replicas: [], problem: error.message };
   }
 }
@@ -65,33 +62,34 @@ export async function rebuildReplica(
   { shard, node, from }: { readonly shard: number; readonly node: number; readonly from: number | undefined },
   options: CallOptions | undefined,
 ): Promise<Rebuild> {
-  assertExists(await listGroups(requests, options), shard);
-  return await pollUntilDone(requests, shard, { type: 'rebuild', id: requests.randomJobId(), node, from }, options);
+  const call = requests.begin(options);
+  assertExists(await listGroups(call), shard);
+  return await pollUntilDone(call, shard, { type: 'rebuild', id: requests.randomJobId(), node, from });
 }
 
-async function pollUntilDone(
-  requests: AdminRequests,
-  group: number,
-  request: ConsistencyRequest,
-  options: CallOptions | undefined,
-): Promise<Rebuild> {
-  const send = requests.sender(options, group);
+async function pollUntilDone({ send, sleep }: AdminCall, group: number, request: ConsistencyRequest): Promise<Rebuild> {
   const description = `the ${request.type} of shard ${group}`;
   let archive: string | undefined;
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(1.5 * waitMs, POLL_MS_MAX)) {
     const frame = encodeConsistencyRequest(request, group);
-    const reply = await send(description, FRAME.consistency, FRAME.consistencyReply, frame, decodeConsistencyReply);
+    const reply = await send(
+      description,
+      FRAME.consistency,
+      FRAME.consistencyReply,
+      frame,
+      decodeConsistencyReply,
+      group,
+    );
     // A new leader starts the request again. The first archive is the one that is certain to hold the old data.
     archive ??= reply.archive;
     if (reply.check !== undefined) return { check: reply.check, archive };
-    await requests.sleep(waitMs);
+    await sleep(waitMs);
   }
 }
 
 /** Returns the meta group and all shards. The node's shard map is used, because it needs no leader. */
-async function listGroups(requests: AdminRequests, options: CallOptions | undefined): Promise<readonly number[]> {
+async function listGroups({ send }: AdminCall): Promise<readonly number[]> {
   const frame = encodeShardsRequest(/* requestId */ 0, /* deadlineMs */ 0);
-  const send = requests.sender(options);
   const { shards } = await send('the request to list shards', FRAME.shards, FRAME.shardMap, frame, decodeShardMap);
   return [...new Set([META_GROUP, ...shards.map(({ group }) => group)])];
 }

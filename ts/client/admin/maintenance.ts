@@ -2,6 +2,7 @@
 
 import { ReadableStream } from 'node:stream/web';
 import type { Clock, Random } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
 import {
   type BackupReply,
   type Compaction,
@@ -41,21 +42,22 @@ async function* backupChunks(
   requests: AdminRequests,
   options: CallOptions | undefined,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const send = requests.sender(options);
   const backupId = requests.randomJobId();
   let nodeId = 0; // Zero until the first response names the node that produces the backup.
   const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
-    send(
-      'the request for a backup chunk',
-      FRAME.backup,
-      FRAME.backupChunk,
-      encodeBackupRequest({ backupId, node: nodeId, chunkIndex }),
-      (body) => {
-        const reply = decodeBackupReply(body);
-        // Copy the data, because `body` is valid only during this call.
-        return { ...reply, data: reply.data.slice() };
-      },
-    );
+    requests
+      .begin(options)
+      .send(
+        'the request for a backup chunk',
+        FRAME.backup,
+        FRAME.backupChunk,
+        encodeBackupRequest({ backupId, node: nodeId, chunkIndex }),
+        (body) => {
+          const reply = decodeBackupReply(body);
+          // Copy the data, because `body` is valid only during this call.
+          return { ...reply, data: reply.data.slice() };
+        },
+      );
   let isComplete = false;
   try {
     for (let chunkIndex = 0; ; chunkIndex++) {
@@ -81,7 +83,7 @@ export async function compactAllNodes(
   requests: AdminRequests,
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
-  const send = requests.sender(options);
+  const { send, sleep } = requests.begin(options);
   const jobId = requests.randomJobId();
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
     // The first request starts the compaction. Repeating it with the same job id polls the progress.
@@ -94,21 +96,28 @@ export async function compactAllNodes(
       decodeCompactReply,
     );
     if (results.every(({ state }) => state !== 'running')) return results;
-    await requests.sleep(waitMs);
+    await sleep(waitMs);
   }
 }
 
-/**
- * Sends `frame` and decodes the response. `description` names the request in error messages. `kind` and `responseKind`
- * are the `FRAME` types of the request and the response.
- */
-export type SendAdminRequest = <T>(
-  description: string,
-  kind: number,
-  responseKind: number,
-  frame: Uint8Array,
-  decode: (body: Uint8Array) => T,
-) => Promise<T>;
+/** The requests of one administrative call, which share its signal and its deadline. */
+export interface AdminCall {
+  /**
+   * Sends `frame` to `group`, by default the meta group, and decodes the response. `description` names the request in
+   * error messages. `kind` and `responseKind` are the `FRAME` types of the request and the response.
+   */
+  send<T>(
+    description: string,
+    kind: number,
+    responseKind: number,
+    frame: Uint8Array,
+    decode: (body: Uint8Array) => T,
+    group?: number,
+  ): Promise<T>;
+  /** Waits between two polls of a job, at most until the deadline, and keeps the process alive. */
+  sleep(ms: number): Promise<void>;
+  readonly isPastDeadline: () => boolean;
+}
 
 export class AdminRequests {
   readonly #channel: Channel;
@@ -135,34 +144,42 @@ export class AdminRequests {
   }
 
   /**
-   * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
-   * separately, so an operation with many requests does not time out while it makes progress.
-   *
-   * @param group - The Raft group that the requests address.
+   * Validates `options` and starts a call. Without `options.timeoutMs`, the default timeout applies to each request
+   * separately, so a call with many requests does not time out while the node responds.
    */
-  sender(options: CallOptions | undefined, group = META_GROUP): SendAdminRequest {
+  begin(options: CallOptions | undefined): AdminCall {
     validateOptionNames('this call', options, CALL_OPTION_NAMES);
     const signal = validateSignal(options);
-    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
-    return async (description, kind, responseKind, frame, decode) => {
-      this.#lifecycle.assertOpen();
-      const deadline = this.#keepAliveClock.now() + timeoutMs;
-      // Keep the client from switching to the leader's connection during the request, because it would resend the
-      // request there and start the work twice. It is still retried after a reconnect.
-      const unpin = this.#channel.pinConnection();
-      return await this.#singleRequests
-        .send({ frame, kind, responseKind, group, description, deadline, signal, decode })
-        .finally(unpin);
+    const clock = this.#keepAliveClock;
+    const timeoutMs = validateTimeout(options?.timeoutMs, undefined);
+    const callDeadline = timeoutMs === undefined ? undefined : clock.now() + timeoutMs;
+    const remainingMs = (): number => (callDeadline ?? Number.POSITIVE_INFINITY) - clock.now();
+    return {
+      send: async (description, kind, responseKind, frame, decode, group = META_GROUP) => {
+        this.#lifecycle.assertOpen();
+        const deadline = callDeadline ?? clock.now() + this.#timeoutMs;
+        // Keep the client from switching to the leader's connection during the request, because it would resend the
+        // request there and start the work twice. It is still retried after a reconnect.
+        const unpin = this.#channel.pinConnection();
+        return await this.#singleRequests
+          .send({ frame, kind, responseKind, group, description, deadline, signal, decode })
+          .finally(unpin);
+      },
+      sleep: async (ms) => {
+        const isLast = remainingMs() <= ms;
+        await new Promise<void>((resolve) => clock.after(Math.min(ms, remainingMs()), resolve));
+        if (isLast)
+          throw new EraftError(
+            'ERAFT_TIMEOUT',
+            `the operation was still running after ${timeoutMs} ms. Raise or omit timeoutMs`,
+          );
+      },
+      isPastDeadline: () => remainingMs() <= 0,
     };
   }
 
   /** Returns a random nonzero integer below 2^53. */
   randomJobId(): number {
     return 1 + Math.floor(this.#random() * (Number.MAX_SAFE_INTEGER - 1));
-  }
-
-  /** Waits between two polls of a job, and keeps the process alive. */
-  sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#keepAliveClock.after(ms, resolve));
   }
 }

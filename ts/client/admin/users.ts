@@ -204,7 +204,9 @@ export class UserAdmin implements Users {
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
     // The arguments are a description for error messages, the frame kinds of the request and of its response, the
     // request, and the decoder of the response.
-    return this.#requests.sender(options)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
+    return this.#requests
+      .begin(options)
+      .send('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
   }
 }
 

@@ -31,15 +31,13 @@ export class RedisCommands {
   readonly #requests: RedisRequests;
   readonly #sequence: RequestSequence;
   readonly #users: Users;
-  readonly #timeoutMs: number;
   /** The user's ACL scope. A node accepts the requests of a restricted user only if they carry it. */
   #aclScope: Promise<AclScope | undefined> | undefined;
 
-  constructor(requests: RedisRequests, users: Users, timeoutMs: number) {
+  constructor(requests: RedisRequests, users: Users) {
     this.#requests = requests;
     this.#sequence = requests.createSequence();
     this.#users = users;
-    this.#timeoutMs = timeoutMs;
   }
 
   async run(words: readonly unknown[], options?: RedisOptions): Promise<RedisReply> {
@@ -47,7 +45,7 @@ export class RedisCommands {
     validateOptionNames('redis', options, OPTION_NAMES);
     const asBytes = validateFlag(options?.bytes, 'bytes');
     const signal = validateSignal(options);
-    const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    const timeoutMs = validateTimeout(options?.timeoutMs, undefined);
     const { args, keys } = parseCommand(words.map(encodeWord));
     const request = { commands: [args], keys, resp3: false, sequence: this.#sequence, signal, timeoutMs };
     const [reply = ''] = (await this.#executeWithDeadline(request)).replies;
@@ -78,7 +76,7 @@ export class RedisCommands {
   }
 
   #executeWithDeadline(request: RedisRequest): Promise<ExecutedRequest> {
-    const { signal, timeoutMs = this.#timeoutMs } = request;
+    const { signal, timeoutMs } = request;
     return new Promise((resolve, reject) => {
       const observer = this.#requests.createWait({ queue: this.#sequence, timeoutMs, signal, reject });
       this.#execute({ ...request, observer }, /* mayRefreshScope */ true)
@@ -89,7 +87,7 @@ export class RedisCommands {
 
   async #execute(request: RedisRequest, mayRefreshScope: boolean): Promise<ExecutedRequest> {
     request.observer?.onWait?.();
-    this.#aclScope ??= this.#fetchAclScope(request);
+    this.#aclScope ??= this.#fetchAclScope();
     const aclScope = this.#aclScope;
     try {
       const result = await this.#requests.run({ ...request, aclScope: await aclScope }, /* timeMs */ 0);
@@ -103,8 +101,8 @@ export class RedisCommands {
     }
   }
 
-  #fetchAclScope({ timeoutMs = this.#timeoutMs }: RedisRequest): Promise<AclScope | undefined> {
-    return this.#users.whoami({ timeoutMs }).then(
+  #fetchAclScope(): Promise<AclScope | undefined> {
+    return this.#users.whoami().then(
       (rights) => (rights.admin ? undefined : aclScopeOf(rights)),
       (error) => {
         this.#aclScope = undefined;

@@ -20,9 +20,9 @@ class WaitingCall extends Call {
 }
 
 export interface RequestWaitOptions {
-  /** The timeout restarts when this queue advances. */
   readonly queue: CallLocation;
-  readonly timeoutMs: number;
+  /** The caller's own timeout. Without it, the default timeout applies, and restarts when `queue` advances. */
+  readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
   readonly reject: (error: unknown) => void;
 }
@@ -30,6 +30,7 @@ export interface RequestWaitOptions {
 export class RequestWait implements RequestObserver {
   readonly #pending: PendingCalls;
   readonly #options: RequestWaitOptions;
+  readonly #queueTimeoutMs: number | undefined;
   #deadline: number;
   #call: WaitingCall | undefined;
   /**
@@ -38,21 +39,22 @@ export class RequestWait implements RequestObserver {
    */
   #error: unknown;
 
-  constructor(pending: PendingCalls, now: number, options: RequestWaitOptions) {
+  constructor(pending: PendingCalls, now: number, defaultTimeoutMs: number, options: RequestWaitOptions) {
     this.#pending = pending;
     this.#options = options;
-    this.#deadline = now + options.timeoutMs;
+    this.#queueTimeoutMs = options.timeoutMs === undefined ? defaultTimeoutMs : undefined;
+    this.#deadline = now + (options.timeoutMs ?? defaultTimeoutMs);
   }
 
   onWait(): void {
     if (this.#call !== undefined) return;
-    const { queue, timeoutMs, signal, reject } = this.#options;
+    const { queue, signal, reject } = this.#options;
     this.#call = new WaitingCall(this.#deadline, (error) => {
       this.#error = error;
       reject(error);
     });
     this.#call.location = queue;
-    this.#call.queueTimeoutMs = timeoutMs;
+    this.#call.queueTimeoutMs = this.#queueTimeoutMs;
     this.#pending.add(this.#call, signal);
     if (signal?.aborted) this.#pending.reject(this.#call, abortError(signal, 'not-applied'));
   }
@@ -61,6 +63,7 @@ export class RequestWait implements RequestObserver {
     if (this.#error !== undefined) throw this.#error;
     this.end();
     write.deadline = this.#deadline;
+    write.queueTimeoutMs = this.#queueTimeoutMs;
   }
 
   end(): void {

@@ -58,7 +58,7 @@ export interface RedisRequest {
   /** Keeps the request in order with others, even if it is postponed. */
   readonly sequence?: RequestSequence;
   readonly observer?: RequestObserver | undefined;
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 

@@ -47,7 +47,13 @@ export class RedisRequests {
   }
 
   createWait(options: RequestWaitOptions): RequestWait {
-    return new RequestWait(this.#path.pending, this.#path.turn.now(), options);
+    const { pending, turn, timeoutMs } = this.#path;
+    return new RequestWait(
+      pending,
+      options.timeoutMs === undefined ? turn.now() : this.#clock.now(),
+      timeoutMs,
+      options,
+    );
   }
 
   createWithdrawal(): Withdrawal {

@@ -75,8 +75,8 @@ export class Attempt {
   }
 
   /**
-   * Reads keys as they are after the writes so far, and converts the entries with `decode`. It creates only one promise,
-   * because promises dominate the cost of a small transaction.
+   * Reads keys as they are after the writes so far, and converts the entries with `decode`. It creates only one
+   * promise, because promises dominate the cost of a small transaction.
    */
   read<T>(keys: readonly RetainedBytes[], decode: (entries: StoredEntries) => T): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -146,7 +146,8 @@ export class Attempt {
 
   async *#scanStored({ first, end }: Range, reverse: boolean, limit: number) {
     const bounds = end.length === 0 ? { gte: first } : { gte: first, lt: end };
-    const iterator = this.#backend.scan({ ...bounds, reverse, limit, ...this.#options })[Symbol.asyncIterator]();
+    const { signal, timeoutMs } = this.#options;
+    const iterator = this.#backend.scan({ ...bounds, reverse, limit, signal, timeoutMs })[Symbol.asyncIterator]();
     for (;;) {
       let next: Awaited<ReturnType<typeof iterator.next>>;
       this.#assertActive();

@@ -15,7 +15,10 @@ import type { StoredEntry } from './write-set.js';
 
 export interface RequestOptions {
   readonly signal: AbortSignal | undefined;
+  /** The timeout of each request. It restarts while the request's queue advances, unless there is a `deadline`. */
   readonly timeoutMs: number;
+  /** The time at which all requests of the transaction fail. */
+  readonly deadline: number | undefined;
 }
 
 /** One element for each key that was read; undefined if the key does not exist. */
@@ -55,7 +58,7 @@ export class TransactionBackend {
   ): void {
     const deadline = this.#assertOpenAndGetDeadline(options);
     const call = new ReadCall(deadline, resolve, reject, 'entries', STORED_ENTRIES, keys, keys.length);
-    call.queueTimeoutMs = options.timeoutMs;
+    if (options.deadline === undefined) call.queueTimeoutMs = options.timeoutMs;
     this.#reads.submit(call, keys, LINEARIZABLE, options.signal);
   }
 
@@ -68,14 +71,14 @@ export class TransactionBackend {
     return new Promise((resolve, reject) => {
       const deadline = this.#assertOpenAndGetDeadline(options);
       const call = new WriteCall(deadline, resolve, reject, COMMIT_DECODER, RAW_ENTRIES, /* keys */ []);
-      call.queueTimeoutMs = options.timeoutMs;
+      if (options.deadline === undefined) call.queueTimeoutMs = options.timeoutMs;
       this.#writes.submit(call, [transactCommand(parts.length), ...parts], options.signal);
     });
   }
 
-  #assertOpenAndGetDeadline({ signal, timeoutMs }: RequestOptions): number {
+  #assertOpenAndGetDeadline({ signal, timeoutMs, deadline }: RequestOptions): number {
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     this.#lifecycle.assertOpen();
-    return this.#turn.now() + timeoutMs;
+    return deadline ?? this.#turn.now() + timeoutMs;
   }
 }

@@ -15,9 +15,11 @@ import { abortError, type ClientLifecycle } from '../call.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
 import { Attempt } from './attempt.js';
-import type { TransactionBackend } from './backend.js';
+import type { RequestOptions, TransactionBackend } from './backend.js';
 
 const BACKOFF = { initialMs: 2, maxMs: 500 };
+/** The last part of an explicit timeout, in which no request starts: a commit that times out has an unknown outcome. */
+const COMMIT_RESERVE = 0.1;
 
 /** How a callback ended. */
 type Completion<R> = { readonly value: R } | { readonly error: unknown };
@@ -47,27 +49,49 @@ export class TransactionRunner {
     validateOptionNames('transaction', options, CALL_OPTION_NAMES);
     const signal = validateSignal(options);
     const timeoutMs = validateTimeout(options?.timeoutMs, this.#timeoutMs);
+    if (options?.timeoutMs === undefined)
+      return await this.#retry(callback, { signal, timeoutMs, deadline: undefined });
     const deadline = this.#clock.now() + timeoutMs;
+    const expiry = new AbortController();
+    // A pending read times out first, because its error explains the delay.
+    const timer = this.#clock.after(timeoutMs + 1, () => expiry.abort());
+    try {
+      return await this.#retry(callback, { signal, timeoutMs, deadline }, expiry.signal);
+    } finally {
+      timer.cancel();
+    }
+  }
+
+  /** @param expiry - Aborts at `options.deadline`. */
+  async #retry<R>(
+    callback: (attempt: Attempt) => R | PromiseLike<R>,
+    options: RequestOptions,
+    expiry?: AbortSignal,
+  ): Promise<R> {
+    const { signal, timeoutMs, deadline } = options;
+    // Without a deadline, a request that starts just before this time still has a whole timeout.
+    const lastStart = deadline === undefined ? this.#clock.now() + timeoutMs : deadline - COMMIT_RESERVE * timeoutMs;
+    const interruptible = <T>(result: T | PromiseLike<T>) => untilAborted(untilAborted(result, signal), expiry);
     let conflictCount = 0;
     /** Why the latest attempt failed, unless it had a conflict. */
     let lastError: EraftError | undefined;
     let backoff: Backoff | undefined;
     const assertInTime = (): void => {
-      if (this.#clock.now() >= deadline) throw lastError ?? deadlineError(timeoutMs, conflictCount);
+      if (this.#clock.now() >= lastStart) throw lastError ?? deadlineError(timeoutMs, conflictCount);
     };
     for (;;) {
       this.#lifecycle.assertOpen();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
-      // Each request has the whole timeout. Otherwise, a commit just before the deadline would have an unknown outcome.
-      const attempt = new Attempt(this.#backend, { signal, timeoutMs }, assertInTime);
+      const attempt = new Attempt(this.#backend, options, assertInTime);
       let completion: Completion<R>;
       try {
-        completion = { value: await untilAborted(callback(attempt), signal) };
+        completion = { value: await interruptible(callback(attempt)) };
       } catch (error) {
         completion = { error };
       }
       attempt.end();
       if (signal?.aborted) throw abortError(signal, 'not-applied');
+      if (expiry?.aborted) throw attempt.readError ?? lastError ?? deadlineError(timeoutMs, conflictCount);
       let isValid = false;
       try {
         isValid = await finish(attempt, completion, assertInTime);
@@ -80,7 +104,7 @@ export class TransactionRunner {
       if (isValid && 'value' in completion) return completion.value;
       assertInTime();
       backoff ??= new Backoff(this.#clock, this.#random, { ...BACKOFF, maxMs: Math.min(BACKOFF.maxMs, timeoutMs / 4) });
-      await waitForBackoff(backoff, signal);
+      await waitForBackoff(backoff, interruptible);
       assertInTime();
     }
   }
@@ -107,10 +131,10 @@ function finish(attempt: Attempt, completion: Completion<unknown>, assertInTime:
   return attempt.commit();
 }
 
-/** Resolves after the next delay, or as soon as `signal` aborts. */
-async function waitForBackoff(backoff: Backoff, signal: AbortSignal | undefined): Promise<void> {
+/** Resolves after the next delay, or as soon as it is interrupted. */
+async function waitForBackoff(backoff: Backoff, interruptible: (delay: Promise<void>) => unknown): Promise<void> {
   try {
-    await untilAborted(new Promise<void>((resolve) => backoff.wait(resolve)), signal);
+    await interruptible(new Promise<void>((resolve) => backoff.wait(resolve)));
   } catch {
     backoff.cancel();
   }

@@ -402,11 +402,11 @@ export class DependencyQueue implements WriteLocation {
   /** Takes back a deleteRange that has finished one step. The router builds the command for the next one. */
   continueDeletion(call: WriteCall, now: number): void {
     const stepMs = Math.max(0, (call.decoder.deletion?.takeNextDeadline(now) ?? call.deadline) - call.deadline);
-    // The step's duration counts neither against the deletion nor against the writes that wait for it. The timer of
-    // `PendingCalls` finds the later deadlines when it fires for the old ones.
+    // The step's duration counts neither against the deletion nor against the writes that wait for it, unless their
+    // deadlines are fixed. The timer of `PendingCalls` finds the later deadlines when it fires for the old ones.
     call.deadline += stepMs;
     for (const later of this.#waiting.keys())
-      if (later.order > call.order && later.deadline < call.deadline)
+      if (later.order > call.order && later.queueTimeoutMs !== undefined && later.deadline < call.deadline)
         later.deadline = Math.min(later.deadline + stepMs, call.deadline);
     call.isBlocked = false;
     this.addReturned([{ call, commands: [] }]);

@@ -1,5 +1,5 @@
-// Tracks the progress of one deleteRange call. It runs in *steps*, one at a time. Each step is one command in one shard,
-// and is applied atomically and at most once, like any other write.
+// Tracks the progress of one deleteRange call. It runs in *steps*, one at a time. Each step is one command in one
+// shard, and is applied atomically and at most once, like any other write.
 //
 // The first step in a shard tries to delete all its keys in the range. If the shard refuses because there are too many,
 // the following steps delete `STEP_KEYS` keys each, in key order, until one finds fewer.
@@ -34,7 +34,8 @@ export class RangeDeletion {
   mayRepeatShard = false;
   /** The number of keys deleted so far. */
   count = 0;
-  readonly #timeoutMs: number;
+  /** The timeout of each step. Undefined if one deadline applies to all of them. */
+  readonly #stepTimeoutMs: number | undefined;
   /** The number of keys that may still be deleted. Infinity if there is no limit. */
   #limitLeft: number;
   /** True if the current shard has too many keys for one step. */
@@ -42,11 +43,11 @@ export class RangeDeletion {
   /** True if a step has made progress since the last `takeNextDeadline`. */
   #hasProgressed = false;
 
-  constructor(range: Range, limit: number, reverse: boolean, timeoutMs: number) {
+  constructor(range: Range, limit: number, reverse: boolean, stepTimeoutMs: number | undefined) {
     this.remaining = range;
     this.#limitLeft = limit;
     this.reverse = reverse;
-    this.#timeoutMs = timeoutMs;
+    this.#stepTimeoutMs = stepTimeoutMs;
   }
 
   /** Makes `shard` the current shard. It must be the first shard of `remaining`, or the last if `reverse` is set. */
@@ -96,9 +97,9 @@ export class RangeDeletion {
     return true;
   }
 
-  /** Returns the deadline of the next step, or undefined if it repeats the last step and so keeps its deadline. */
+  /** Returns the deadline of the next step, or undefined if it keeps that of the last step. */
   takeNextDeadline(now: number): number | undefined {
-    const deadline = this.#hasProgressed ? now + this.#timeoutMs : undefined;
+    const deadline = this.#hasProgressed && this.#stepTimeoutMs !== undefined ? now + this.#stepTimeoutMs : undefined;
     this.#hasProgressed = false;
     return deadline;
   }

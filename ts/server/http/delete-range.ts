@@ -5,7 +5,7 @@ import type { KeyValue } from '../../client/key-value.js';
 import { BOUNDS, type RangeOptions, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { rangeDeletionEvent } from '../../kv/events/event.js';
-import { type Exchange, rejectConditionHeaders, requestTimeoutMs } from './exchange.js';
+import { type Exchange, explicitTimeoutMs, rejectConditionHeaders } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
@@ -21,7 +21,7 @@ export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<Htt
     ...bounds,
     ...(limit === undefined ? {} : { limit }),
     reverse: query.flag('reverse'),
-    timeoutMs: requestTimeoutMs(query),
+    timeoutMs: explicitTimeoutMs(query),
     signal,
   });
   const { revision, count } = await deletion.catch((error: unknown) => {

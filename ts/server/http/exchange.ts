@@ -32,9 +32,14 @@ export interface Exchange {
 /** Returns the response to send, or undefined if the handler has sent it itself. */
 export type Handler = (exchange: Exchange) => Promise<HttpResponse | undefined> | HttpResponse;
 
+/** Returns the `timeout` query parameter of a request with several steps, each of which otherwise has the default. */
+export function explicitTimeoutMs(query: Query): number | undefined {
+  return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX);
+}
+
 /** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
 export function requestTimeoutMs(query: Query): number {
-  return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
+  return explicitTimeoutMs(query) ?? DEFAULT_TIMEOUT_MS;
 }
 
 export const READ_PARAMETERS = ['consistency', 'minRevision', 'timeout'] as const;

@@ -7,7 +7,7 @@ import { configurationJson } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { type Exchange, requestTimeoutMs } from './exchange.js';
+import { type Exchange, explicitTimeoutMs } from './exchange.js';
 import { badRequest, Query, requireIntegerInRange } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
 
@@ -18,7 +18,7 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 export async function listShards({ request, signal }: Exchange, cluster: Cluster): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);
   const at = query.integer('at', 1, Number.MAX_SAFE_INTEGER);
-  return configurationResponse(await cluster.shards({ at, timeoutMs: requestTimeoutMs(query), signal }));
+  return configurationResponse(await cluster.shards({ at, timeoutMs: explicitTimeoutMs(query), signal }));
 }
 
 /**
@@ -48,7 +48,7 @@ export async function changeShards({ request, signal }: Exchange, cluster: Clust
     'load',
     'timeout',
   ]);
-  const options: CallOptions = { timeoutMs: requestTimeoutMs(query), signal };
+  const options: CallOptions = { timeoutMs: explicitTimeoutMs(query), signal };
   const changeOptions = { ...options, force: query.flag('force') };
   switch (query.text('op')) {
     case 'split':
