@@ -45,7 +45,6 @@ import type { PeerView } from './membership/conf-entries.js';
 import type { Membership } from './membership/membership.js';
 import { LaggingFollowers } from './peers/catch-up.js';
 import { ControlMessageSender } from './peers/control-messages.js';
-import { SharedDeferrals } from './peers/deferred-followers.js';
 import { PeerEvents } from './peers/events.js';
 import { LinkMonitor } from './peers/link-monitor.js';
 import { Outbox } from './peers/outbox.js';
@@ -93,7 +92,6 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   readonly #walBatch: WalBatch;
   readonly #scheduler: Scheduler;
   readonly #timers: ReplicaTimers;
-  readonly #sharedDeferrals = new SharedDeferrals();
   readonly #peerTable: PeerTable;
   /** Collects the messages for peers that are not part of the Raft protocol. */
   readonly #controlMessages: ControlMessageSender;
@@ -135,7 +133,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.shardMap = new ShardMapCache(nodeId);
 
     const timer = () => new CoalescingTimer(clock);
-    this.#timers = { apply: timer(), commitNotice: timer(), deferredFollower: timer(), followerBacklog: timer() };
+    this.#timers = { apply: timer(), commitNotice: timer() };
     this.#quiescence = new Quiescence({ electionTimeoutMs, clock, controlMessages, isConnected });
     this.#scheduler = new Scheduler(this.#quiescence, clock, options.busyPoller, storage.poll());
     this.requestTurn = this.#scheduler.requestTurn;
@@ -413,7 +411,6 @@ export class MultiRaft implements TurnRequests, NodeCommands {
         walBatch: this.#walBatch,
         wallClocks: this.wallClocks,
         bufferPool: this.bufferPool,
-        sharedDeferrals: this.#sharedDeferrals,
         laggingFollowers: this.#laggingFollowers,
         diskHealthLog: this.#diskHealthLog,
         createSnapshotManager: (target) => new SnapshotManager(target, snapshotOptions),

@@ -74,11 +74,6 @@ export interface NodeLimits {
    * 50 ms.
    */
   readonly applyIdleMs: number;
-  /**
-   * How long messages to followers that are not needed for a quorum are delayed, to batch them. Zero disables the
-   * delay. While four or more shards are busy, committed entries wait up to nine times as long. Default: 5 ms.
-   */
-  readonly followerDelayMs: number;
   /** How long a node may be unreachable before its shards and its vote move to other nodes. Default: 600,000 ms. */
   readonly replaceAfterMs: number;
   /**
@@ -120,7 +115,6 @@ export const DEFAULT_NODE_LIMITS: NodeLimits = {
   snapshotStreamsMax: 2,
   applyLagBytesMax: 4 * MiB,
   applyIdleMs: 50,
-  followerDelayMs: 5,
   replaceAfterMs: 600_000,
   autopilotDelayMs: 5_000,
   splitAfterMs: 60_000,
@@ -144,7 +138,6 @@ export const TICKS_PER_HEARTBEAT = 2;
 const MINIMUM_VALUES: Readonly<Record<string, number>> = {
   maxLogBytes: -1,
   maxLogEntries: -1,
-  followerDelayMs: 0,
   autopilotDelayMs: -1,
   checkIntervalMs: 0,
 };

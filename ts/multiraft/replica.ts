@@ -34,7 +34,6 @@ import type { KnownMembers } from './membership/recovery-quorum.js';
 import { type NodeLimits, type RaftTimeouts, TICKS_PER_HEARTBEAT } from './options.js';
 import type { LaggingFollowers } from './peers/catch-up.js';
 import { CommitPiggyback } from './peers/commit-piggyback.js';
-import { DeferredFlush, type DeferredFollowerTimers, type SharedDeferrals } from './peers/deferred-followers.js';
 import type { AppendSource, Outbox } from './peers/outbox.js';
 import { TermGuard } from './peers/term-guard.js';
 import type { WallClocks } from './peers/wall-clocks.js';
@@ -54,7 +53,7 @@ export interface ReplicaScheduler {
 }
 
 /** Each timer runs the callbacks of all replicas together, so that they share disk writes and network messages. */
-export interface ReplicaTimers extends DeferredFollowerTimers {
+export interface ReplicaTimers {
   /** Triggers the deferred write of committed entries to RocksDB. */
   readonly apply: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
@@ -78,7 +77,6 @@ export interface ReplicaOptions {
   readonly wallClocks: WallClocks;
   readonly bufferPool: BufferPool;
   readonly laggingFollowers: LaggingFollowers;
-  readonly sharedDeferrals: SharedDeferrals;
   readonly logUsage: LogUsage;
   readonly diskHealthLog: DiskHealthLog;
   readonly createSnapshotManager: (target: SnapshotTarget) => SnapshotManager;
@@ -147,7 +145,6 @@ export class Replica implements ReplicaHandle, AppendSource {
   readonly #confEntries: ConfEntries;
   /** Delays a new commit index briefly, so that the next append can carry it to the followers. */
   readonly #commitPiggyback: CommitPiggyback;
-  readonly #deferredFlush: DeferredFlush;
   readonly #leases: ReadLeases;
   readonly #compactor: LogCompactor;
   readonly #diskHealth: DiskHealthMonitor;
@@ -188,7 +185,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     const raft = new RaftNode(this.#raftConfig(tickMs, confEntries), initialState);
     const schedule = () => this.schedule();
     const applier = new Applier(storage.stateMachine, groupId, recovery.appliedIndex, limits, schedule, timers.apply);
-    this.#deferredFlush = new DeferredFlush(raft, timers, limits.followerDelayMs, schedule);
     this.#confEntries = confEntries;
     this.#proposals = proposals;
     this.#raft = raft;
@@ -262,10 +258,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
       // The groups that have a lagging follower on the same node share that catch-up rate.
       laggingGroupCount: laggingFollowers.laggingGroupCount,
-      // A thrifty leader sends entries to a quorum at once, and to the other followers slightly later.
-      isThrifty: () => limits.followerDelayMs > 0 && this.#appliedObserver === null && !this.#leases.hasHolders,
       commitLimit: (quorumIndex) => this.#leases.commitLimit(quorumIndex),
-      sharedDeferral: this.#options.sharedDeferrals.get,
       mayBeTransferee: (member) => !confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
@@ -280,8 +273,6 @@ export class Replica implements ReplicaHandle, AppendSource {
 
   /**
    * Calls `observer` in each turn with the applied index, and makes the replica apply entries as soon as they commit.
-   * Either all replicas of a group are observed, or none. The followers' observers are thus waiting too, so the leader
-   * sends entries to all followers at once, rather than to a quorum first.
    */
   observeApplied(observer: (applied: number) => void): void {
     this.#appliedObserver = observer;
@@ -299,7 +290,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#isStopped = true;
     this.#applier.stop();
     this.#commitPiggyback.stop();
-    this.#deferredFlush.stop();
   }
 
   // ---- State. `ReplicaView` documents the members that the service uses.
@@ -828,7 +818,6 @@ export class Replica implements ReplicaHandle, AppendSource {
     this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
     while (this.#raft.hasReady()) if (!this.#handleReady(this.#takeReady())) return;
-    if (!this.#isStopped) this.#deferredFlush.schedule();
     this.lease.advance();
   }
 

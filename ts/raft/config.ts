@@ -1,11 +1,5 @@
-import type { Configuration } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
-
-/** Whether the last quorum in any of several groups formed without a certain node. See `ThriftyReplication`. */
-export interface SharedDeferral {
-  deferEntries: boolean;
-}
 
 /**
  * The settings of one Raft core (`RaftNode`). ts/multiraft supplies the values, and defines the defaults of the
@@ -47,21 +41,10 @@ export interface RaftConfig {
    */
   readonly laggingGroupCount?: (member: ReplicaId) => number;
   /**
-   * Returns whether thrifty replication is enabled, which delays messages to followers that the quorum does not need.
-   * If it is, the caller must call `RaftNode.flushDeferred` soon after `RaftNode.hasDeferred` becomes true. Default:
-   * disabled.
-   */
-  readonly isThrifty?: () => boolean;
-  /**
-   * Returns the highest index that a leader may commit, which is at most the `quorumIndex` that a quorum has. Read leases
-   * use it. If it rises without an acknowledgement, the caller must call `RaftNode.onCommitLimitRaised`.
+   * Returns the highest index that a leader may commit, which is at most the `quorumIndex` that a quorum has. Read
+   * leases use it. If it rises without an acknowledgement, the caller must call `RaftNode.onCommitLimitRaised`.
    */
   readonly commitLimit?: (quorumIndex: number) => number;
-  /**
-   * Returns the state that thrifty replication shares for `follower` with other groups. Those groups must have the same
-   * quorums of nodes as `conf`. Default: nothing is shared.
-   */
-  readonly sharedDeferral?: (follower: ReplicaId, conf: Configuration) => SharedDeferral;
   /** Returns whether leadership may be transferred to a member. Default: true for all members. */
   readonly mayBeTransferee?: (member: ReplicaId) => boolean;
   /** The encoded size of the no-op entry that a new leader appends. */

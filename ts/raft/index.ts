@@ -15,7 +15,7 @@
 // - candidate.ts: the election timer and vote counting.
 // - leader.ts: commit, reads, configuration changes and messages to followers.
 // - progress.ts: the leader's view of each follower.
-// - catch-up-limiter.ts, thrifty.ts: delaying messages to followers that the quorum does not need.
+// - catch-up-limiter.ts: the rate limit for a lagging follower that the quorum does not need.
 // - follower.ts: validating and handling the leader's messages.
 // - read-only.ts: ReadIndex rounds.
 // - check-quorum.ts, transfer.ts: check-quorum and leadership transfer.

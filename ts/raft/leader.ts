@@ -18,7 +18,6 @@ import { type Progress, type ProgressStatus, ProgressTracker } from './progress.
 import type { RaftLog } from './raft-log.js';
 import type { ReadIndexQueue } from './read-only.js';
 import type { ProposeResult, SnapshotPosition } from './ready.js';
-import { ThriftyReplication } from './thrifty.js';
 import { LeadershipTransfer } from './transfer.js';
 
 /**
@@ -49,7 +48,6 @@ export class LeaderState {
   readonly #checkQuorum: CheckQuorumTimer;
   readonly #transfer: LeadershipTransfer;
   readonly #followers: ProgressTracker;
-  readonly #thrifty: ThriftyReplication;
   #compactionLimit: number;
   #snapshotRequests: ReplicaId[] = []; // Followers to list in the next `Ready.needSnapshot`.
   #mayHaveMessages = true;
@@ -78,7 +76,6 @@ export class LeaderState {
     this.#compactionLimit = compactionLimit;
     this.#followers = new ProgressTracker(config, log);
     this.#catchUpLimiter = new CatchUpLimiter(config, log, this.#followers);
-    this.#thrifty = new ThriftyReplication(log, reads, this.#followers);
     this.#confUncommitted = log.confs.index > log.commit;
     this.#checkQuorum = new CheckQuorumTimer(config.electionTicks);
     this.#transfer = new LeadershipTransfer(config.electionTicks);
@@ -87,20 +84,6 @@ export class LeaderState {
   /** Whether `sendMessages` may have something to send. */
   get mayHaveMessages(): boolean {
     return this.#mayHaveMessages;
-  }
-
-  /**
-   * Whether the last call to `sendMessages` held back messages to a follower that the quorum does not need. See
-   * `ThriftyReplication`.
-   */
-  get hasDeferred(): boolean {
-    return this.#thrifty.hasDeferred;
-  }
-
-  /** Makes the next call to `sendMessages` send all messages that were held back. */
-  flushDeferred(): void {
-    this.#thrifty.requestFlush();
-    this.#mayHaveMessages = true;
   }
 
   /**
@@ -316,7 +299,6 @@ export class LeaderState {
     if (id === this.#transfer.transferee) this.#transfer.abort();
     follower.forcedSnapshotIndex = this.#log.last + 1;
     follower.becomeSnapshot();
-    this.#thrifty.resetDeferrals();
     this.#mayHaveMessages = true;
   }
 
@@ -365,7 +347,6 @@ export class LeaderState {
     const follower = this.#followers.get(id);
     if (follower?.state === 'replicate') follower.becomeProbe();
     if (id === this.#transfer.transferee) this.#transfer.abort();
-    this.#thrifty.resetDeferrals();
     this.#mayHaveMessages = true;
   }
 
@@ -388,7 +369,6 @@ export class LeaderState {
     if (this.#heartbeatElapsed >= this.#config.heartbeatTicks) {
       this.#heartbeatElapsed = 0;
       for (const follower of this.#followers) follower.heartbeatDue = true;
-      this.#thrifty.resetDeferrals();
       this.#mayHaveMessages = true;
     }
     if (this.#catchUpLimiter.tick()) this.#mayHaveMessages = true;
@@ -410,10 +390,7 @@ export class LeaderState {
       this.#reads.startRound(this.#log.commit);
       this.#confirmReads();
     }
-    const isSteady = this.#transfer.transferee === 0 && !this.#confUncommitted;
-    const mayDefer = this.#thrifty.beginSend() && isSteady && this.#config.isThrifty?.() === true;
     for (const follower of this.#followers) {
-      if (mayDefer && this.#thrifty.tryDefer(follower)) continue;
       if (this.#sendTo(follower, send)) this.#snapshotRequests.push(follower.id);
     }
     const transferee = this.#followers.get(this.#transfer.transferee);
@@ -448,7 +425,7 @@ export class LeaderState {
   // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
   #confirmReads(): void {
     const round = this.#log.confs.current.quorumValue(this.#ackedRoundOf);
-    if (this.#reads.confirm(round)) this.#thrifty.onConfirmed(round);
+    this.#reads.confirm(round);
   }
 
   // SAFETY: the leader sends entries before its own write completes (Raft thesis, §10.2.1), and never commits an entry
@@ -465,7 +442,6 @@ export class LeaderState {
     const index = this.#limitCommit(this.#log.confs.current.quorumValue(this.#matchOf));
     if (index > log.commit && log.termAt(index) === this.term && log.commitTo(index)) {
       this.#mayHaveMessages = true;
-      this.#thrifty.onCommitted(index);
       if (this.#confUncommitted && log.confs.index <= index) this.#onConfCommitted();
     }
     this.#advanceCompactionLimit();

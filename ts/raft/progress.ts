@@ -1,4 +1,4 @@
-import type { RaftConfig, SharedDeferral } from './config.js';
+import type { RaftConfig } from './config.js';
 import { invariant } from './invariant.js';
 import { EMPTY, type Health, type ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
@@ -54,14 +54,6 @@ export class Progress {
   /** The latest read round that the follower has echoed. */
   ackedRound = 0;
   heartbeatDue = false;
-  /**
-   * Whether new entries and new read rounds, respectively, may be sent late, because the last quorum formed without
-   * this follower. See `ThriftyReplication`.
-   */
-  deferEntries = false;
-  deferRounds = false;
-  /** The choice that this group shares with the other groups on the same nodes. */
-  shared: SharedDeferral = { deferEntries: false };
   /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
   catchUpBytes = 0;
   /** The health that the follower last reported. */
@@ -476,8 +468,6 @@ export class ProgressTracker {
 
   #onFollowersChanged(): void {
     this.#all = [...this.#byId.values()];
-    for (const follower of this.#all)
-      follower.shared = this.#config.sharedDeferral?.(follower.id, this.#log.confs.current) ?? follower.shared;
   }
 
   /** Starts a new replication session with `id`, and discards any earlier progress. */

@@ -424,19 +424,6 @@ export class RaftNode {
     return { index: this.#leaderState.proposeConf(bytes, conf) };
   }
 
-  /**
-   * Whether the last Ready held back messages to a follower that the quorum does not need (see thrifty.ts). If so, the
-   * caller must call `flushDeferred` soon.
-   */
-  get hasDeferred(): boolean {
-    return this.#leaderState?.hasDeferred ?? false;
-  }
-
-  /** Makes the next Ready include all messages that were held back. */
-  flushDeferred(): void {
-    this.#leaderState?.flushDeferred();
-  }
-
   /** Whether this replica is the leader and has an entry or a read that is waiting for a quorum. */
   get awaitsQuorum(): boolean {
     return this.#leaderState?.awaitsQuorum ?? false;

@@ -54,11 +54,8 @@ export class ReadIndexQueue {
     this.#queued = [];
   }
 
-  /**
-   * Records that a quorum has echoed `round`, which also confirms all earlier rounds. Returns whether any read was
-   * confirmed.
-   */
-  confirm(round: number): boolean {
+  /** Records that a quorum has echoed `round`, which also confirms all earlier rounds. */
+  confirm(round: number): void {
     let count = 0;
     for (const pending of this.#pendingRounds) {
       if (pending.round > round) break;
@@ -66,7 +63,6 @@ export class ReadIndexQueue {
       count += 1;
     }
     if (count > 0) this.#pendingRounds.splice(0, count);
-    return count > 0;
   }
 
   /** Marks all unconfirmed reads as lost. Called when the replica stops being the leader. */

@@ -376,11 +376,6 @@ export const OPTIONS: readonly ServeOption[] = [
     'Time that committed changes wait in memory before they are written to the store; up to four times as long while 16 or more shards are busy.',
   ),
   replicationOption(
-    'followerDelayMs',
-    integer(0, '<ms>'),
-    'Followers that are not needed for a quorum receive entries in batches, delayed by this time (up to nine times as long while four or more shards are busy), and at the latest with the next heartbeat. 0 disables the delay.',
-  ),
-  replicationOption(
     'replaceAfterMs',
     milliseconds,
     'The shards and the vote of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',

@@ -125,15 +125,13 @@ export class LeaseGrantor {
   }
 
   #record({ replica: member, holderId }: LeaseRequest, durationMs: number): void {
-    const { raft, clock } = this.#options;
+    const { clock } = this.#options;
     const expiresAt = clock.now() + durationMs;
     const renewed = this.#leases.find(
       (lease) => lease.member === member && lease.holderId === holderId && lease.durationMs === durationMs,
     );
     if (renewed === undefined) this.#leases.push({ member, holderId, durationMs, expiresAt });
     else renewed.expiresAt = expiresAt;
-    // Thrifty replication may have held back entries that now cannot commit without this member.
-    if (raft.hasDeferred) raft.flushDeferred();
     this.#scheduleExpiry();
   }
 

@@ -59,11 +59,6 @@ export class ReadLeases {
     this.holder = new LeaseHolder({ ...options, expectedDurationMs, send: this.#send });
   }
 
-  /** True if commits wait for another member's lease. */
-  get hasHolders(): boolean {
-    return this.#grantor?.hasHolders === true;
-  }
-
   commitLimit(quorumIndex: number): number {
     return this.#grantor?.term === this.#options.raft.term ? this.#grantor.commitLimit(quorumIndex) : 0;
   }
