@@ -43,6 +43,16 @@ const KINDS = [
   { flags: ['-O2'], files: /./ },
 ];
 
+/**
+ * Features that eraft does not use: RocksDB's own transactions, backups, BlobDB and tools. Only functions of the C API
+ * that the linker discards refer to them, so a local build on Linux does not compile them. A use of one of them makes
+ * the addon fail to load, with the name of the missing symbol.
+ */
+const UNUSED_FILES =
+  /^(tools\/|test_util\/transaction)|_follower\.cc|^utilities\/(agg_merge|backup|blob_db|cache_dump|debug|env_mirror|fault_injection|leveldb|memory|option_change|options|persistent_cache|secondary_index|simulator_cache|sorted_run|transactions\/(?!snapshot_checker))/;
+
+const isCompiled = (file, toolchain) => toolchain !== HOST_TOOLCHAIN || toolchain.os !== 'linux' || !UNUSED_FILES.test(file);
+
 /** The flags of the crate's build script for Linux and macOS, with warnings turned off and two more defines. */
 function flags({ os, arch }, { rocksdb, lz4, zstd }) {
   const platform =
@@ -96,9 +106,9 @@ async function sourceDirectories() {
 /**
  * Joins neighbouring files of the same kind up to `UNIT_BYTES`. The largest units come first, to keep all cores busy.
  */
-function planUnits(crate) {
+function planUnits(crate, toolchain) {
   const listed = readFileSync(join(crate, 'rocksdb_lib_sources.txt'), 'utf8').trim().split('\n');
-  const files = listed.map((name) => name.trim()).filter((name) => name !== 'util/build_version.cc');
+  const files = listed.map((name) => name.trim()).filter((name) => name !== 'util/build_version.cc' && isCompiled(name, toolchain));
   const units = [{ files: ['../build_version.cc'], bytes: 0, flags: [] }];
   const open = new Map(KINDS.map((kind) => [kind, null]));
   for (const file of files) {
@@ -118,7 +128,7 @@ function planUnits(crate) {
 
 async function compile(library, toolchain) {
   const sources = await sourceDirectories();
-  const units = planUnits(sources.rocksdb);
+  const units = planUnits(sources.rocksdb, toolchain);
   mkdirSync(dirname(library), { recursive: true });
   const cwd = mkdtempSync(join(dirname(library), 'work-')); // another clone may be compiling at the same time
   process.on('exit', () => rmSync(cwd, { recursive: true, force: true }));
@@ -154,6 +164,7 @@ export async function buildRocksdb(toolchain = HOST_TOOLCHAIN) {
   const recipe = [
     flags(toolchain, { rocksdb: '', lz4: '', zstd: '' }),
     KINDS.map((kind) => [kind.flags, kind.files.source]),
+    UNUSED_FILES.source,
   ];
   const hash = createHash('sha256').update(JSON.stringify(recipe)).digest('hex').slice(0, 8);
   const library = join(CACHE, 'rocksdb', `${version}-${hash}`, toolchain.name ?? '', 'librocksdb.a');
