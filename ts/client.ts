@@ -40,5 +40,5 @@ export type { Compaction } from './proto/backup-frames.js';
 export type { BackupOptions, BackupStatus } from './proto/continuous-backup.js';
 export type { BlockedSplit, ExceededLimit } from './proto/splitting.js';
 export type { ShardStatus } from './proto/status.js';
-export type { ClientTlsOptions, Pem } from './tls/options.js';
+export type { ClientCerts, ClientTlsOptions, Pem } from './tls/options.js';
 export type { TlsStatus } from './tls/status.js';

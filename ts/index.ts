@@ -61,5 +61,5 @@ export {
 } from './state-machine/replicated-state-machine.js';
 export type { QueryOptions, StateMachine } from './state-machine/state-machine.js';
 export type { StorageStats, StorageTuning } from './storage/index.js';
-export type { Pem, TlsOptions } from './tls/options.js';
+export type { ClientCerts, Pem, TlsOptions } from './tls/options.js';
 export type { TlsStatus } from './tls/status.js';

@@ -141,7 +141,8 @@ export const ERRORS = {
   ERAFT_UNCONFIRMED: { wire: 37, retryable: false, outcome: 'none' },
   /**
    * A certificate is missing, unreadable, expired, from an unknown authority or issued for another identity, or only
-   * one side of the connection uses TLS.
+   * one side of the connection uses TLS. Also returned for a new certificate user if the node accepts no client
+   * certificates.
    */
   ERAFT_TLS: { wire: 60, retryable: false, outcome: 'not-applied' },
 

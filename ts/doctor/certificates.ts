@@ -1,6 +1,7 @@
 // The doctor's check of certificate expiry, and of whether TLS is fully enabled. A node's `vitals` are its own health
 // measurements, which include its clock.
 import { formatCount, formatDuration, formatIdList } from '../base/format.js';
+import type { NodeStatus } from '../proto/status.js';
 import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
@@ -20,6 +21,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
         "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
+  yield* clientCertFindings(reachableNodes.filter(({ address }) => address !== ''));
   const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
     tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );
@@ -41,7 +43,7 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
       code: 'certificate-reload-failed',
       severity: 'warning',
       summary: `node ${id} cannot reload its certificate files`,
-      explanation: `${problem}. The node still uses the previous certificate, but would fail to restart.`,
+      explanation: `${problem}. The node still uses the previous certificate, but may fail to restart.`,
       remedy: 'Correct the files given by `--tls-cert`, `--tls-key` and `--tls-ca`. They are reloaded within seconds.',
     };
   }
@@ -61,6 +63,29 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
   const remainingMs = Math.min(...tlsNodes.map((node) => node.remainingMs));
   return remainingMs > 0 ? `earliest expiry in ${formatDuration(remainingMs)}` : 'expired';
 };
+
+/** @param nodes - The nodes that serve clients. */
+function* clientCertFindings(nodes: readonly NodeStatus[]): Generator<Finding> {
+  const settingOf = ({ tls }: NodeStatus): string => tls?.clientCerts ?? 'off';
+  const rejecting = nodes.filter((node) => node.hasCertificateUsers && settingOf(node) === 'off');
+  if (rejecting.length > 0) {
+    yield {
+      code: 'client-certs-off',
+      severity: 'warning',
+      summary: `client certificates are not accepted by ${formatIdList('node', idsOf(rejecting))}`,
+      explanation: 'some users may authenticate with a certificate, but there they need a token.',
+      remedy: 'Restart those nodes with `--tls-client-certs optional`, or take the right away from those users.',
+    };
+  } else if (new Set(nodes.map(settingOf)).size > 1) {
+    yield {
+      code: 'client-certs-differ',
+      severity: 'warning',
+      summary: 'the nodes treat client certificates differently',
+      explanation: `the setting is ${nodes.map((node) => `${settingOf(node)} on node ${node.id}`).join(', ')}.`,
+      remedy: 'Restart the nodes one at a time with the same `--tls-client-certs`.',
+    };
+  }
+}
 
 function expiryFinding(id: number, remainingMs: number, expiresAt: string): Finding {
   return {

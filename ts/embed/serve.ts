@@ -50,8 +50,8 @@ export interface ServeOptions {
   /**
    * The HTTP backend: `'uws'` for uWebSockets.js, or `'ws'` for `node:http` with `ws`. The default, `'auto'`, uses
    * uWebSockets.js if it is installed and supports the TLS settings, and if the node runs on the main thread; see
-   * {@link StoreOptions.thread}. `'uws'` fails instead of using `'ws'`. With TLS, both change to `'ws'` when it becomes
-   * necessary, such as for a user with a certificate. The node's status shows the backend and the reason.
+   * {@link StoreOptions.thread}. `'uws'` fails instead of using `'ws'`. The choice holds until the server closes. The
+   * node's status shows the backend and the reason.
    */
   readonly server?: BackendChoice | undefined;
   /**

@@ -46,6 +46,7 @@ import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRange, Storage } from '../storage/index.js';
+import { clientCertsOf } from '../tls/status.js';
 import type { TlsContext } from '../tls/tls.js';
 import type { JoinRequest, Network } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
@@ -265,8 +266,9 @@ export class KvService implements MultiRaftService {
     this.eventLog = new EventLog({ cluster, client, clock, random, unixMs }, settings.recordsEvents);
     this.#clusterEvents = new ClusterEvents(cluster, network, recordEvent, clock.now());
     const userStore = new UserStore({ cluster, turns, tags, stateMachine, logger, client });
+    const acceptsCertificates = (): boolean => clientCertsOf(deps.certificates) !== 'off';
     const users = new UserHandler(
-      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore, recordEvent },
+      { cluster, turns, wallClocks, stateMachine, clock, logger, client, userStore, recordEvent, acceptsCertificates },
       settings.users,
     );
     this.access = users.access;
@@ -292,7 +294,7 @@ export class KvService implements MultiRaftService {
       bootstrapId,
     );
     const autopilot = new Autopilot({ cluster, metaReplica, network, clock, logger, limits }, this.#placement);
-    this.#statusCollector = this.#createStatusCollector(splitter);
+    this.#statusCollector = this.#createStatusCollector(splitter, users);
     this.#readiness = new Readiness({ cluster, clock, canServeUsers: () => users.canServeUsers });
 
     this.#tickers = [
@@ -755,7 +757,7 @@ export class KvService implements MultiRaftService {
     return new AutoSplitter({ stateMachine, clock, logger, limits, createMonitor }, splittableShards);
   }
 
-  #createStatusCollector(splitter: AutoSplitter): StatusCollector {
+  #createStatusCollector(splitter: AutoSplitter, users: UserHandler): StatusCollector {
     const { storage, network, certificates, vitals, turns, tags } = this.#deps;
     const usage = new ShardUsageMonitor({
       shards: this.#shards,
@@ -774,6 +776,7 @@ export class KvService implements MultiRaftService {
       vitals,
       usage,
       hasAuth: this.#settings.users.auth,
+      hasCertificateUsers: () => users.hasCertificateUsers,
       backupStatus: () => this.backupStatus,
       shardProblems: () => ({
         blockedSplits: splitter.blockedSplits,

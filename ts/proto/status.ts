@@ -119,6 +119,8 @@ export interface NodeStatus {
   readonly tls?: TlsStatus;
   /** Present if access control is enabled. */
   readonly auth?: true;
+  /** Present if access control is enabled, and a user may authenticate with a certificate. */
+  readonly hasCertificateUsers?: true;
   /** The reason why the node is not participating, or another warning for the operator. */
   readonly problem?: string;
   /** The node's view of each of its peers. */
@@ -136,7 +138,7 @@ export interface NodeStatus {
   readonly [field: string]: unknown;
 }
 
-/** The HTTP backend that accepts a node's new client connections. */
+/** The HTTP backend that a node has chosen at startup. */
 export interface HttpBackendStatus {
   /** `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package. */
   readonly kind: 'uws' | 'ws';

@@ -41,7 +41,7 @@ export interface Rights {
   readonly admin: boolean;
   /**
    * Whether the user may authenticate with a client certificate whose common name is the user's name, instead of a
-   * token.
+   * token. The nodes must accept client certificates: see `tls.clientCerts` and `--tls-client-certs`.
    */
   readonly certificate: boolean;
   /** The user's quotas. */

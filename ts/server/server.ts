@@ -29,7 +29,7 @@ import { createHandlers, HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from './limits.js';
 import { renderMetrics } from './metrics.js';
-import type { ServedNode, ServedService } from './node-interface.js';
+import type { ServedNode } from './node-interface.js';
 import type { RedisAddresses, RedisServer } from './redis/server.js';
 import { TrendRecorder } from './trend-recorder.js';
 import { ConnectionHub } from './websocket/connection-hub.js';
@@ -93,8 +93,8 @@ export class Server implements AsyncDisposable {
   #kv: KeyValue | undefined;
   /** Samples metrics for the charts of the web console. */
   #trendRecorder: TrendRecorder | undefined;
-  /** Removes the callbacks that `#attachBackend` has registered with the node. */
-  #detachBackend: (() => void) | undefined;
+  /** Removes the HTTP backend from the node's status. Set by `serve`. */
+  #removeStatus: (() => void) | undefined;
   #closed: Promise<void> | undefined;
 
   private constructor(host: string, limits: ServerLimits, logger: Logger, environment?: ServerEnvironment) {
@@ -115,8 +115,8 @@ export class Server implements AsyncDisposable {
    * Binds the port and starts responding. Until `serve` is called, /health returns 200 and API requests get 503. This
    * makes the port known, and reveals a port conflict, before the node recovers its data.
    *
-   * @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO; ERAFT_CONFIG if the limits conflict or uWebSockets.js does not
-   *   load.
+   * @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO; ERAFT_CONFIG if the limits conflict, or if `server` is `uws`
+   *   and that backend is unusable.
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
     const { host = '127.0.0.1', port = 0, server: backendChoice = 'auto', logger = SILENT_LOGGER } = options;
@@ -222,24 +222,13 @@ export class Server implements AsyncDisposable {
       () => trend.points,
       readMetrics,
     );
-    this.#attachBackend(service);
+    service.setExtraStatusFields('http', () => ({ httpBackend: this.httpBackend }));
+    this.#removeStatus = () => service.setExtraStatusFields('http', () => ({}));
     this.#http.attach(service, service.access, handlers);
     this.#hub.attach(service, service.access);
     this.#redis?.attach(service);
     // When a client has consumed responses, resume the key-value reads that were postponed for lack of memory.
     responseMemory.onRead = () => service.resumeReads();
-  }
-
-  /** Adds the HTTP backend to the node's status, and keeps the backend informed about certificate users. */
-  #attachBackend(service: ServedService): void {
-    const { access } = service;
-    access.onUsersChanged = () => this.#backend?.setHasCertificateUsers?.(access.hasCertificateUsers());
-    access.onUsersChanged();
-    service.setExtraStatusFields('http', () => ({ httpBackend: this.httpBackend }));
-    this.#detachBackend = () => {
-      access.onUsersChanged = undefined;
-      service.setExtraStatusFields('http', () => ({}));
-    };
   }
 
   /**
@@ -263,7 +252,7 @@ export class Server implements AsyncDisposable {
   }
 
   async #close(): Promise<void> {
-    this.#detachBackend?.();
+    this.#removeStatus?.();
     this.#trendRecorder?.stop();
     this.#backend?.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);

@@ -9,6 +9,7 @@ import { type Logger, throttledWarn } from '../base/logger.js';
 import type { TlsCredentials } from './credentials.js';
 import { describeCertificateError } from './error-messages.js';
 import { authenticatedClientName, authenticatedNodeId, checkNodeIdentity } from './identity.js';
+import type { ClientCerts } from './options.js';
 import { TLS_REQUIRED_MESSAGE } from './probe.js';
 import { limitTlsRecords } from './record-limits.js';
 
@@ -19,7 +20,7 @@ export type ReloadListener = (caRemoved: boolean) => void;
 export interface TlsCredentialSource {
   readonly credentials: TlsCredentials;
   readonly hasCa: boolean;
-  readonly requiresClientCert: boolean;
+  readonly clientCerts: ClientCerts;
   readonly isOptional: boolean;
   plainConnections: number;
   watch(onReload: ReloadListener): () => void;
@@ -78,7 +79,8 @@ export class TlsAcceptor {
     this.#warn = throttledWarn(logger, clock);
     this.#options = options;
     // Without `ca`, a certificate from any public CA would be accepted as a user's identity.
-    this.#server = createServer({ ...this.#contextOptions, requestCert: tls.hasCa, rejectUnauthorized: false });
+    const requestCert = tls.hasCa && (options.accepts === 'nodes' || tls.clientCerts !== 'off');
+    this.#server = createServer({ ...this.#contextOptions, requestCert, rejectUnauthorized: false });
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
     this.#server.on('tlsClientError', (_, socket) => socket.destroy());
     this.#stopWatching = tls.watch((caRemoved) => {
@@ -157,7 +159,7 @@ export class TlsAcceptor {
       // `checkNodeIdentity(0, 0)` returns the message for a certificate that names no node.
       return authenticatedNodeId(socket) === 0 ? `the client certificate ${checkNodeIdentity(0, 0)}` : '';
     }
-    const isMissing = this.#tls.requiresClientCert && authenticatedClientName(socket) === undefined;
+    const isMissing = this.#tls.clientCerts === 'required' && authenticatedClientName(socket) === undefined;
     return isMissing ? 'this port requires a client certificate. Set --tls-cert and --tls-key (tls.cert, tls.key)' : '';
   }
 

@@ -23,6 +23,10 @@ export interface ClientTlsOptions {
   readonly key?: Pem | undefined;
 }
 
+export const CLIENT_CERTS_CHOICES = ['off', 'optional', 'required'] as const;
+/** See {@link TlsOptions.clientCerts}. */
+export type ClientCerts = (typeof CLIENT_CERTS_CHOICES)[number];
+
 /**
  * The TLS settings of a node. If the node has peers, its certificate must have the common name `eraft-node-ID` and
  * allow both server and client authentication. `eraft cert node` creates such a certificate.
@@ -34,8 +38,8 @@ export interface ClientTlsOptions {
  */
 export interface TlsOptions {
   /**
-   * The CA certificates with which to verify peers and clients. Required if the node has peers or sets
-   * `requireClientCert`.
+   * The CA certificates with which to verify peers and clients. Required if the node has peers or enables
+   * `clientCerts`.
    */
   readonly ca?: Pem | undefined;
   /** The node's certificate, followed by any intermediate certificates. */
@@ -44,15 +48,18 @@ export interface TlsOptions {
   readonly key: Pem;
   /**
    * Whether to also accept plaintext connections, which allows enabling TLS on a running cluster. Cannot be combined
-   * with `requireClientCert`. Default: false.
+   * with `clientCerts: 'required'`. Default: false.
    */
   readonly optional?: boolean | undefined;
-  /** Whether to reject clients that lack a certificate issued by `ca`. Default: false. */
-  readonly requireClientCert?: boolean | undefined;
+  /**
+   * Whether clients may authenticate with a certificate that `ca` has issued. `'off'` requests none, `'optional'` also
+   * admits clients without one, and `'required'` rejects those. The last two select the `ws` web server, and allow
+   * adding users with the `certificate` right. Nodes always present certificates to each other. Default: `'off'`.
+   */
+  readonly clientCerts?: ClientCerts | undefined;
 }
 
 export const PEM_FIELDS = ['ca', 'cert', 'key'] as const;
-const BOOLEAN_FIELDS = ['optional', 'requireClientCert'] as const;
 
 export function isPath(pem: Pem | undefined): pem is string {
   return typeof pem === 'string' && !pem.includes('-----');
@@ -79,16 +86,17 @@ export function validateClientTlsOptions(
 
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
 export function validateTlsOptions(apiName: string, tls: TlsOptions, hasPeers: boolean): void {
-  validateClientTlsOptions(apiName, tls, BOOLEAN_FIELDS);
-  for (const flag of BOOLEAN_FIELDS) {
-    if (typeof (tls[flag] ?? false) !== 'boolean') throw new TypeError(`tls.${flag} must be true or false`);
-  }
+  validateClientTlsOptions(apiName, tls, ['optional', 'clientCerts']);
+  const { optional = false, clientCerts = 'off' } = tls;
+  if (typeof optional !== 'boolean') throw new TypeError('tls.optional must be true or false');
+  if (!CLIENT_CERTS_CHOICES.includes(clientCerts))
+    throw new TypeError(`tls.clientCerts must be one of ${CLIENT_CERTS_CHOICES.join(', ')}`);
   if (tls.cert === undefined) throwConfigError('serving TLS requires --tls-cert and --tls-key (tls.cert, tls.key)');
-  if (tls.ca === undefined && (hasPeers || tls.requireClientCert))
+  if (tls.ca === undefined && (hasPeers || clientCerts !== 'off'))
     throwConfigError(
       `verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`,
     );
-  if (tls.optional && tls.requireClientCert)
+  if (optional && clientCerts === 'required')
     throwConfigError('TLS cannot be optional while client certificates are required: remove one of the two options');
 }
 

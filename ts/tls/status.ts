@@ -1,3 +1,5 @@
+import type { ClientCerts } from './options.js';
+
 /** The TLS state that a node reports in its status. */
 export interface TlsStatus {
   /** The common name of the node's certificate. */
@@ -6,6 +8,8 @@ export interface TlsStatus {
   readonly expiresAt: string;
   /** Whether plaintext connections are also accepted. */
   readonly optional: boolean;
+  /** Whether clients may, or must, present a certificate. */
+  readonly clientCerts: ClientCerts;
   /** The number of open plaintext connections. */
   readonly plainConnections: number;
   /** The reason why the files on disk could not be loaded, while the previous certificates remain in use. */
@@ -13,12 +17,20 @@ export interface TlsStatus {
 }
 
 /**
- * Merges the statuses of up to two TLS setups, because a store may use different certificates for clients and for
- * peers. Reports the certificate that expires first.
+ * The TLS setups of a node: its own, followed by that of its server if that has another certificate. The last one
+ * therefore applies to clients.
  */
-export function mergeTlsStatus(sources: Iterable<{ readonly status: TlsStatus }>): { tls?: TlsStatus } {
-  const [first, second] = [...sources].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
+type TlsSetups = Iterable<{ readonly status: TlsStatus; readonly clientCerts: ClientCerts }>;
+
+export function clientCertsOf(setups: TlsSetups): ClientCerts {
+  return [...setups].at(-1)?.clientCerts ?? 'off';
+}
+
+/** Reports the certificate that expires first. */
+export function mergeTlsStatus(setups: TlsSetups): { tls?: TlsStatus } {
+  const [first, second] = [...setups].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
   if (first === undefined) return {};
   const plainConnections = first.plainConnections + (second?.plainConnections ?? 0);
-  return { tls: { ...second, ...first, optional: first.optional || second?.optional === true, plainConnections } };
+  const optional = first.optional || second?.optional === true;
+  return { tls: { ...second, ...first, optional, plainConnections, clientCerts: clientCertsOf(setups) } };
 }

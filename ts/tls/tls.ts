@@ -15,7 +15,7 @@ import { type ReloadListener, TlsAcceptor, type TlsAcceptorOptions, type TlsCred
 import { credentialsFromPem, type PemTexts, readPems, type TlsCredentials } from './credentials.js';
 import { findDroppedHosts } from './hosts.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
-import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
+import { type ClientCerts, type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import { verifyWithSelfHandshake } from './self-test.js';
 import type { TlsStatus } from './status.js';
 
@@ -24,7 +24,10 @@ import type { TlsStatus } from './status.js';
  */
 const POLL_INTERVAL_MS = 1_000;
 
-export type AnyTlsOptions = ClientTlsOptions & Pick<TlsOptions, 'optional' | 'requireClientCert'>;
+export type AnyTlsOptions = ClientTlsOptions & Pick<TlsOptions, 'optional' | 'clientCerts'>;
+
+/** Receives reloaded credentials before anything uses them. Throws if they are unusable, which keeps the old ones. */
+type PrepareReload = (credentials: TlsCredentials) => void;
 
 export interface TlsDeps {
   /** Whether other nodes will verify this node's certificate. */
@@ -37,7 +40,7 @@ export interface TlsDeps {
 export class TlsContext implements TlsCredentialSource {
   readonly options: AnyTlsOptions;
   readonly hasCa: boolean;
-  readonly requiresClientCert: boolean;
+  readonly clientCerts: ClientCerts;
   readonly isOptional: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -46,7 +49,7 @@ export class TlsContext implements TlsCredentialSource {
   plainConnections = 0;
   /** The node id that a reloaded certificate must keep. Undefined if there are no peers to verify it. */
   readonly #expectedNodeId: number | undefined;
-  readonly #watchers = new Set<ReloadListener>();
+  readonly #watchers = new Map<ReloadListener, PrepareReload | undefined>();
   #timer: Timer | undefined;
   /** The result of the last poll: the file contents, or the error message if they could not be read. */
   #lastRead: PemTexts | string = '';
@@ -55,7 +58,7 @@ export class TlsContext implements TlsCredentialSource {
   private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps) {
     this.options = options;
     this.hasCa = options.ca !== undefined;
-    this.requiresClientCert = options.requireClientCert === true;
+    this.clientCerts = options.clientCerts ?? 'off';
     this.isOptional = options.optional === true;
     this.clock = clock;
     this.logger = logger;
@@ -76,6 +79,7 @@ export class TlsContext implements TlsCredentialSource {
       name: this.credentials.commonName,
       expiresAt: new Date(this.credentials.expiresAt).toISOString(),
       optional: this.isOptional,
+      clientCerts: this.clientCerts,
       plainConnections: this.plainConnections,
       ...(this.#reloadError === '' ? {} : { problem: this.#reloadError }),
     };
@@ -85,8 +89,8 @@ export class TlsContext implements TlsCredentialSource {
    * Registers a reload listener, and returns a function that removes it. The files are polled only while there is a
    * listener.
    */
-  watch(onReload: ReloadListener = () => undefined): () => void {
-    this.#watchers.add(onReload);
+  watch(onReload: ReloadListener = () => undefined, prepare?: PrepareReload): () => void {
+    this.#watchers.set(onReload, prepare);
     if (this.#timer === undefined && PEM_FIELDS.some((field) => isPath(this.options[field]))) this.#schedulePoll();
     return () => void this.#watchers.delete(onReload);
   }
@@ -148,11 +152,12 @@ export class TlsContext implements TlsCredentialSource {
     try {
       const credentials = credentialsFromPem(this.options, pems, this.#expectedNodeId);
       if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
+      for (const prepare of this.#watchers.values()) prepare?.(credentials);
       this.credentials = credentials;
       const caRemoved = old.caFingerprints.some(
         (fingerprint) => !this.credentials.caFingerprints.includes(fingerprint),
       );
-      for (const watcher of this.#watchers) watcher(caRemoved);
+      for (const watcher of this.#watchers.keys()) watcher(caRemoved);
       const hosts = findDroppedHosts(old.pems.cert, pems.cert).join(', ');
       if (hosts !== '')
         this.logger.warn('the new certificate omits hosts of the previous one; reissue it if clients use them', {

@@ -55,6 +55,7 @@ const tls = (daysUntilExpiry: number, overrides = {}) => ({
     name: '',
     expiresAt: new Date(daysUntilExpiry * 86_400_000).toISOString(),
     optional: false,
+    clientCerts: 'off' as const,
     plainConnections: 0,
     ...overrides,
   },
@@ -71,6 +72,7 @@ const SLOW_LINK_TO_1 = peer({ connected: true, slowRoundTripMs: 600 });
 const DISK_FULL = { diskFull: true };
 const MANY_ELECTIONS = vitals({ elections: 9 });
 const VALID_TLS = tls(300);
+const CERTIFICATE_USERS = { ...tls(300, { clientCerts: 'optional' }), hasCertificateUsers: true } as const;
 
 /**
  * Each case has the expected result (the overall state, then the finding codes in order) and the actual diagnosis. The
@@ -170,6 +172,12 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['warning check-overdue', diagnoseConsistency({ ageMs: 2_000 })],
   ['critical replica-diverged', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [3], isDisputed: false }] })],
   ['critical replicas-disputed', diagnoseConsistency({ mismatches: [{ shard: 2, diverged: [], isDisputed: true }] })],
+  ['ok', diagnoseWith(CERTIFICATE_USERS, CERTIFICATE_USERS, { ...CERTIFICATE_USERS, ...VALID_TLS, address: '' })],
+  [
+    'warning client-certs-off',
+    diagnoseWith(CERTIFICATE_USERS, CERTIFICATE_USERS, { ...CERTIFICATE_USERS, ...VALID_TLS }),
+  ],
+  ['warning client-certs-differ', diagnoseWith(VALID_TLS, VALID_TLS, tls(300, { clientCerts: 'required' }))],
   ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
   [
     'warning certificate-expiry certificate-reload-failed tls-partial',

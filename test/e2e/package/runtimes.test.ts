@@ -121,7 +121,7 @@ async function checkTlsServer(runtime: Runtime): Promise<void> {
   await writeFile(tokenFile, ROOT_TOKEN);
   await using server = await runtime.serve(
     'tls',
-    ...['--tls-ca', files.ca, '--tls-cert', files.cert, '--tls-key', files.key, '--tls-require-client-cert'],
+    ...['--tls-ca', files.ca, '--tls-cert', files.cert, '--tls-key', files.key, '--tls-client-certs', 'required'],
     ...['--redis-listen', redisAddress, '--auth', '--root-token-file', tokenFile],
   );
   const [ada, adaOfOtherCa] = [await issueClientCert('ada'), await issueClientCert('ada', {}, UNTRUSTED_CA)];

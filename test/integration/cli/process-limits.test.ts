@@ -5,14 +5,15 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync } from 'node:fs';
-import type { Socket } from 'node:net';
+import { connect, type Socket } from 'node:net';
 import { test } from 'node:test';
+import { descriptorShares } from '../../../ts/base/process-limits.js';
 import { EXIT } from '../../../ts/cli/exit.js';
 import { Client } from '../../../ts/client.js';
 import { CLI_PATH, cleanEnvironment } from '../../support/cli.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../../support/directories.js';
 import { eventually } from '../../support/eventually.js';
-import { connectRaw } from '../../support/http.js';
+import { connectRaw, HTTP_BACKENDS, http } from '../../support/http.js';
 import { assertMentions } from '../../support/messages.js';
 import { freePort } from '../../support/ports.js';
 
@@ -30,32 +31,36 @@ for (const [limit, flags, mention] of [
     }));
 }
 
-test(
-  'with 256 descriptors, new connections are refused while a connected client keeps writing',
-  { timeout: TEST_TIMEOUT_MS },
-  () =>
-    withTempDir(async (dir) => {
-      const [limit, port] = [256, await freePort()];
-      const serve = [CLI_PATH, 'serve', '--data-dir', dir, '--listen', `127.0.0.1:${port}`, '--server', 'ws'];
-      const options = { stdio: 'ignore', env: cleanEnvironment() } as const;
-      const node = spawn('prlimit', [`--nofile=${limit}`, process.execPath, ...serve], options);
-      const exited = once(node, 'exit');
-      try {
-        await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: 30_000 });
-        await client.put('k', 'before');
-        const sockets = await Promise.all(Array.from({ length: limit }, async () => (await connectRaw(port)).resume()));
-        // Connections are accepted in order, so the node has seen all of them once it has refused the last.
-        await eventually(() => assert.ok(sockets.at(-1)?.destroyed));
-        assert.ok(readdirSync(`/proc/${node.pid}/fd`).length < 0.9 * limit);
-        // A snapshot flushes the store, which needs new files.
-        await client.snapshot();
-        await client.put('k', 'after');
-      } finally {
-        node.kill('SIGKILL');
-        await exited;
-      }
-    }),
-);
+for (const server of HTTP_BACKENDS)
+  test(
+    `${server}: with 256 descriptors, excess connections are closed while a connected client keeps writing`,
+    { timeout: TEST_TIMEOUT_MS },
+    () =>
+      withTempDir(async (dir) => {
+        const [limit, port] = [256, await freePort()];
+        const serve = [CLI_PATH, 'serve', '--data-dir', dir, '--listen', `127.0.0.1:${port}`, '--server', server];
+        const options = { stdio: 'ignore', env: cleanEnvironment() } as const;
+        const node = spawn('prlimit', [`--nofile=${limit}`, process.execPath, ...serve], options);
+        const exited = once(node, 'exit');
+        try {
+          await using client = await Client.connect(`127.0.0.1:${port}`, { timeoutMs: 30_000 });
+          await client.put('k', 'before');
+          const sockets = Array.from({ length: limit }, () => connect(port, '127.0.0.1').resume());
+          for (const socket of sockets) socket.on('error', () => undefined);
+          const countOpen = (): number => sockets.filter(({ destroyed }) => !destroyed).length;
+          await eventually(() => assert.ok(countOpen() < descriptorShares(limit).clients));
+          assert.ok(readdirSync(`/proc/${node.pid}/fd`).length < 0.9 * limit);
+          // A snapshot flushes the store, which needs new files.
+          await client.snapshot();
+          await client.put('k', 'after');
+          for (const socket of sockets) socket.destroy();
+          await eventually(async () => assert.equal((await http(port, '/health')).status, 200));
+        } finally {
+          node.kill('SIGKILL');
+          await exited;
+        }
+      }),
+  );
 
 test('a node that has no descriptors left still answers /metrics and INFO', { timeout: TEST_TIMEOUT_MS }, () =>
   withTempDir(async (dir) => {

@@ -259,12 +259,12 @@ test('an error keeps its fields, outcome and cause on another thread', () => {
 
 test('inherited options and getters reach the worker', () => {
   class Tls {
-    get requireClientCert(): boolean {
+    get optional(): boolean {
       return true;
     }
   }
-  for (const tls of [new Tls(), Object.create({ requireClientCert: true })])
-    assert.deepEqual(serialize({ tls }), { tls: { requireClientCert: true } });
+  for (const tls of [new Tls(), Object.create({ optional: true })])
+    assert.deepEqual(serialize({ tls }), { tls: { optional: true } });
 });
 
 test('while the application is blocked, traces stop before log lines do, and the status precedes the events', () => {

@@ -48,6 +48,8 @@ interface HostileClient {
   /** The number of connections that the node must close. Default: 0. */
   readonly closedMin?: number;
   readonly limits?: Partial<ServerLimits>;
+  /** The connections exceed `socketsMax`. uWebSockets.js then admits no new client until the attack has ended. */
+  readonly fillsPort?: boolean;
   /** `attack` gets a plain socket, even if the node requires TLS. */
   readonly skipsTls?: boolean;
   readonly appliesTo?: (setup: Setup) => boolean;
@@ -174,7 +176,7 @@ function withoutReading({ name, listener, attack }: HostileClient): HostileClien
 }
 
 const FEW_SOCKETS = { socketsMax: 32, connectionsMax: 8, redisConnectionsMax: 32 };
-const MORE_THAN_FIT = { connections: 80, closedMin: 8, limits: FEW_SOCKETS };
+const MORE_THAN_FIT = { connections: 80, closedMin: 8, limits: FEW_SOCKETS, fillsPort: true };
 const withTls = ({ hasTls }: Setup): boolean => hasTls;
 
 const HOSTILE_CLIENTS: readonly HostileClient[] = [
@@ -250,6 +252,14 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   { name: 'sends endless headers', listener: 'http', attack: flood('a: b\r\n', 'GET / HTTP/1.1\r\n'), closedMin: 4 },
   { name: 'sends pings after an upgrade', listener: 'http', attack: flood('\x89\x80\0\0\0\0', UPGRADE), closedMin: 4 },
   { name: 'never ends its headers', listener: 'http', attack: (socket) => socket.write('GET /'), ...MORE_THAN_FIT },
+  {
+    name: 'stalls its TLS handshake',
+    listener: 'http',
+    attack: (socket) => socket.write(Uint8Array.of(22, 3, 1, 2, 0)),
+    skipsTls: true,
+    appliesTo: withTls,
+    ...MORE_THAN_FIT,
+  },
   { name: 'stays after a request', listener: 'http', attack: (socket) => socket.write(HEALTH), ...MORE_THAN_FIT },
   {
     name: 'sends one byte per TLS record',
@@ -393,7 +403,6 @@ async function openNode(dir: string, hasTls: boolean, auth = true): Promise<Test
   return { node, tls, peerPort };
 }
 
-/** Each test has its own server, because a client can make it change from uWebSockets.js to `ws`. */
 async function withServer(
   { node, tls, peerPort }: TestNode,
   kind: BackendKind,
@@ -416,6 +425,7 @@ async function withServer(
         for (const event of [usesTls ? 'secureConnect' : 'connect', 'close']) socket.once(event, () => resolve(socket));
       });
     });
+    assert.equal(server.httpBackend?.kind, kind);
   } finally {
     for (const socket of sockets) socket.destroy();
   }
@@ -440,7 +450,22 @@ async function assertWrites(http: Socket, redis: Socket): Promise<void> {
   assert.equal(await exchange(redis, `AUTH ${ROOT_TOKEN}\r\nSET key b\r\n`, /\n.*\r\n/), '+OK\r\n+OK\r\n');
 }
 
-async function runHostileClient(client: HostileClient, dial: Dial, signal: AbortSignal): Promise<void> {
+/** Checks that a full port of uWebSockets.js refuses new clients, and ends the attack. */
+async function assertRefusedUntilClosed(attackers: readonly Socket[], dial: Dial, signal: AbortSignal): Promise<void> {
+  const isServed = async (): Promise<boolean> => (await exchange(await dial('http'), HEALTH, /ok\n$/)) !== '';
+  assert.equal(await isServed(), false);
+  while (attackers.filter(({ writable }) => writable).length >= FEW_SOCKETS.socketsMax)
+    await nextTurn(undefined, { signal });
+  for (const socket of attackers) socket.destroy();
+  while (!(await isServed())) signal.throwIfAborted();
+}
+
+async function runHostileClient(
+  client: HostileClient,
+  server: BackendKind,
+  dial: Dial,
+  signal: AbortSignal,
+): Promise<void> {
   const { listener, attack, skipsTls, connections = 4, closedMin = 0 } = client;
   const [http, redis] = [await dial('http'), await dial('redis')];
   await assertWrites(http, redis);
@@ -451,6 +476,7 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
 
   // A user is served on its old connections, and on new ones.
   await assertWrites(http, redis);
+  if (client.fillsPort && server === 'uws') await assertRefusedUntilClosed(sockets, dial, signal);
   await assertWrites(await dial('http'), await dial('redis'));
   while (sockets.filter(({ writable }) => !writable).length < closedMin) await nextTurn(undefined, { signal });
 
@@ -462,6 +488,23 @@ async function runHostileClient(client: HostileClient, dial: Dial, signal: Abort
   assert.ok(monitor.bytesPerTurnMax <= 256 * KiB, `${monitor.bytesPerTurnMax} bytes`);
   const unfinished = monitor.unfinishedResponsesMax;
   assert.ok(unfinished <= 2 * clients * PIPELINED_REQUESTS_MAX, `${unfinished} unfinished responses`);
+}
+
+/** The node closes each connection that it has accepted in vain. Those that it never accepts are reset instead. */
+async function runConnectionBurst(dial: Dial): Promise<void> {
+  const held = await dialMany(dial, FEW_SOCKETS.socketsMax);
+  const { remotePort: port = 0 } = held[0] as Socket;
+  const wereReset = await Promise.all(
+    Array.from({ length: 3 * STEPS_PER_TURN }, () => {
+      const socket = connect({ host, port }).on('error', () => undefined);
+      return new Promise<boolean>((resolve) => socket.resume().once('close', resolve));
+    }),
+  );
+  const accepted = wereReset.filter((wasReset) => !wasReset).length;
+  assert.ok(accepted <= STEPS_PER_TURN + 1, `${accepted} connections`);
+  for (const socket of held) assert.match(await exchange(socket, HEALTH, /ok\n$/), /^HTTP\/1.1 200/);
+  for (const socket of held) await once(socket.end().resume(), 'close');
+  await assertWrites(await dial('http'), await dial('redis'));
 }
 
 async function runRedisPipeline(dial: Dial): Promise<void> {
@@ -566,7 +609,7 @@ for (const hasTls of [false, true])
         for (const server of HTTP_BACKENDS)
           for (const client of clientsFor({ server, hasTls })) {
             const name = `a client that ${client.name} causes bounded work on the ${client.listener} port`;
-            await run(server, name, (dial, signal) => runHostileClient(client, dial, signal), client.limits);
+            await run(server, name, (dial, signal) => runHostileClient(client, server, dial, signal), client.limits);
           }
         for (const server of HTTP_BACKENDS)
           await run(server, 'short pipelines of many users are answered', (dial) => runUserBurst(dial, 200, WHOAMI));
@@ -578,6 +621,13 @@ for (const hasTls of [false, true])
           );
         if (!hasTls)
           await run('ws', 'a connection that has caught up does not count as backlogged', runPipelinesInSequence);
+        if (!hasTls)
+          await run(
+            'uws',
+            'a full port accepts a bounded number of connections per turn',
+            runConnectionBurst,
+            FEW_SOCKETS,
+          );
         await run('ws', 'a flood does not slow down the chunked body of a user', runChunkedPutDuringFlood);
         await run('ws', 'a pipeline is answered completely after the client half-closes', runHalfClose);
         await run('ws', 'a Redis pipeline that begins with AUTH is not limited', runRedisPipeline);
@@ -599,7 +649,7 @@ test(
         const flooder = { name: 'pipelines', listener: 'http', attack: flood(HEALTH) } as const;
         for (const server of HTTP_BACKENDS) {
           await withServer(testNode, server, undefined, (dial) => runUserBurst(dial, 200, request('GET /v1/whoami')));
-          await withServer(testNode, server, undefined, (dial) => runHostileClient(flooder, dial, signal));
+          await withServer(testNode, server, undefined, (dial) => runHostileClient(flooder, server, dial, signal));
         }
       } finally {
         await testNode.node.close();

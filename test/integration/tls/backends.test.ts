@@ -1,19 +1,20 @@
 // Tests which HTTP backend serves TLS, and that both keep the same limits and guarantees. `uws` is uWebSockets.js, and
 // `ws` is node:http with the ws package.
+//
+// Needs: openssl
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import { get } from 'node:https';
 import { connect as connectPlain } from 'node:net';
 import { join } from 'node:path';
-import { buffer, text } from 'node:stream/consumers';
+import { buffer } from 'node:stream/consumers';
 import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
 import { WebSocket } from 'ws';
 import { systemClock } from '../../../ts/base/clock.js';
-import { formatStatus } from '../../../ts/cli/commands/status.js';
-import { Client } from '../../../ts/client.js';
-import { diagnose } from '../../../ts/doctor/diagnose.js';
-import { CERTIFICATE_NOT_REQUESTED } from '../../../ts/kv/auth/access-control.js';
+import { SILENT_LOGGER } from '../../../ts/base/logger.js';
 import type { BackendHandlers, BackendSocket, HttpBackend } from '../../../ts/server/backends/backend.js';
 import { Server } from '../../../ts/server/server.js';
 import { loadTls } from '../../../ts/tls/load.js';
@@ -22,8 +23,8 @@ import {
   ANY_LOCAL_PORT,
   ca,
   fetchServerCert,
-  issueClientCert,
   issueNodeCert,
+  type Pems,
   pollUntil,
   sendAndReadReply,
   writePemFiles,
@@ -32,7 +33,6 @@ import { BACKEND_OPTIONS, backendRunner, HTTP_BACKENDS, NOOP_CONNECTION_EVENTS }
 import { seededBytes } from '../../support/seeds.js';
 import { storeTest } from '../../support/stores.js';
 
-const timeoutMs = 30_000;
 const pems = await issueNodeCert(1);
 const getRequest = (path: string): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`;
 const loadFromFiles = async (dir: string) => loadTls(await writePemFiles(dir, pems));
@@ -56,7 +56,8 @@ storeTest('settings that uWebSockets.js cannot honour select ws, or fail if uws 
   await writePemFiles(join(dir, 'outdated'), { key: '' });
   for (const [tls, reason] of [
     [await loadTls({ ...files, optional: true }), /plaintext/],
-    [await loadTls({ ...files, requireClientCert: true }), /client certificates/],
+    [await loadTls({ ...files, clientCerts: 'optional' }), /--tls-client-certs/],
+    [await loadTls({ ...files, clientCerts: 'required' }), /--tls-client-certs/],
     [await loadTls(pems), /not a file/],
     [outdated, /changed/],
   ] as const) {
@@ -67,76 +68,99 @@ storeTest('settings that uWebSockets.js cannot honour select ws, or fail if uws 
   }
 });
 
-storeTest('the first certificate user moves new connections to ws, and keeps the existing ones', async (open, dir) => {
-  const rootToken = 'r'.repeat(40);
-  const options = { dir: join(dir, 'data'), tls: await writePemFiles(dir, pems), auth: true, rootToken };
-  const store = await open(options);
-  const { address } = await store.serve({ listen: ANY_LOCAL_PORT });
-  await using root = await Client.connect(address, { tls: { ca }, token: rootToken, timeoutMs, silenceMs: timeoutMs });
-  const states: string[] = [];
-  root.on('state', (state) => states.push(state));
-  await root.users.add('bob', { monitor: true });
-  assert.match(formatStatus(await root.status()), /uWebSockets.js on node 1/);
-  const alice = await issueClientCert('alice');
-  assert.match(await sendAndReadReply(address, alice, getRequest('/metrics')), /^HTTP\/1.1 401/);
-  const earlier = await handshake(address, alice);
+/** Creates a key and a certificate with the options of `openssl req`, and writes them to `name`.key and `name`.crt. */
+function createWithOpenssl(dir: string, name: string, options: string): Pick<Pems, 'cert' | 'key'> {
+  const args = `req -config /dev/null -x509 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt ${options}`;
+  execFileSync('openssl', args.split(' '), { cwd: dir, stdio: 'pipe' });
+  const read = (extension: string): string => readFileSync(join(dir, `${name}.${extension}`), 'utf8');
+  return { cert: read('crt'), key: read('key') };
+}
 
-  await root.users.add('alice', { certificate: true, monitor: true });
-  earlier.write(getRequest('/metrics'));
-  assert.match(await text(earlier), /^HTTP\/1.1 503.*Connection: close/s);
-  assert.match(await sendAndReadReply(address, alice, getRequest('/metrics')), /^HTTP\/1.1 200/);
-  const check = diagnose(await root.status()).checks.find(({ name }) => name === 'servers');
-  assert.match(check?.observed ?? '', /^ws on node 1.*certificate/);
-  assert.deepEqual(states, []);
+const P256 = '-newkey ec -pkeyopt ec_paramgen_curve:P-256';
+const IS_CA = '-addext basicConstraints=CA:true';
+/** Certificates that Node.js loads, but uWebSockets.js cannot serve. */
+const UNUSABLE_FOR_UWS: Readonly<Record<string, (dir: string) => Partial<Pems>>> = {
+  'an Ed448 key': (dir) => createWithOpenssl(dir, 'leaf', '-newkey ed448'),
+  'explicit curve parameters': (dir) => createWithOpenssl(dir, 'leaf', `${P256} -pkeyopt ec_param_enc:explicit`),
+  'an intermediate that is only in the CA file': (dir) => {
+    const root = createWithOpenssl(dir, 'root', `${P256} ${IS_CA}`);
+    const middle = createWithOpenssl(dir, 'middle', `${P256} ${IS_CA} -CA root.crt -CAkey root.key`);
+    return {
+      ...createWithOpenssl(dir, 'leaf', `${P256} -CA middle.crt -CAkey middle.key`),
+      ca: root.cert + middle.cert,
+    };
+  },
+};
 
-  await root.close();
-  await store.close();
-  const restarted = await (await open(options)).serve({ listen: ANY_LOCAL_PORT });
-  await using client = await Client.connect(restarted.address, { tls: alice, timeoutMs });
-  assert.equal((await client.users.whoami()).name, 'alice');
-});
+for (const [name, create] of Object.entries(UNUSABLE_FOR_UWS)) {
+  storeTest(`at startup, a certificate with ${name} selects ws, or fails if uws is required`, async (_, dir) => {
+    const tls = await loadTls(await writePemFiles(dir, { ...pems, ...create(dir) }));
+    await assert.rejects(Server.listen({ tls, server: 'uws' }), { code: 'ERAFT_CONFIG' });
+    await using server = await Server.listen({ tls });
+    assert.equal(server.httpBackend?.kind, 'ws');
+  });
 
-storeTest('until the users are loaded, uws reports that it has not requested a certificate', async (_, dir) => {
-  const certificates: unknown[] = [];
-  const checkUpgrade: BackendHandlers['checkUpgrade'] = ({ certificate }) => void certificates.push(certificate);
-  const runClient = async (backend: HttpBackend): Promise<void> => {
-    for (const hasUsers of [undefined, false]) {
-      backend.setHasCertificateUsers?.(hasUsers);
-      await openWebSocket(backend.port);
-    }
-    assert.deepEqual([backend.kind, ...certificates], ['uws', CERTIFICATE_NOT_REQUESTED, undefined]);
-  };
-  await backendRunner('uws')({ checkUpgrade }, runClient, { tls: await loadFromFiles(dir) });
-});
+  storeTest(`uws: a reloaded certificate with ${name} is reported, and no port uses it`, async (_, dir) => {
+    let poll = (): unknown => undefined;
+    const systemTime = systemClock({ keepAlive: false });
+    // The first timer that is set polls the files, and so does the one that each poll sets.
+    let capturesTimer = true;
+    const after = (ms: number, callback: () => void) => {
+      if (!capturesTimer) return systemTime.after(ms, callback);
+      poll = callback;
+      return { cancel: () => undefined };
+    };
+    const warnings: unknown[] = [];
+    const logger = { ...SILENT_LOGGER, warn: (message: string) => void warnings.push(message) };
+    const tls = await loadTls(await writePemFiles(dir, pems), { clock: { ...systemTime, after }, logger });
+    await using server = await Server.listen({ tls, redis: { listen: parseHostPort(ANY_LOCAL_PORT) } });
+    const reloadAndFetch = async (files: Partial<Pems>): Promise<string[]> => {
+      await writePemFiles(dir, files);
+      capturesTimer = true;
+      for (let i = 0; i < 4; i++) await poll();
+      capturesTimer = false;
+      return Promise.all([server.address, server.redisAddress ?? ''].map(fetchServerCert));
+    };
+    const established = await handshake(server.address);
 
-storeTest('after a fallback, the connections of both backends share one limit', async (_, dir) => {
-  const runClient = async (backend: HttpBackend): Promise<void> => {
-    const first = await openWebSocket(backend.port);
-    backend.setHasCertificateUsers?.(true);
-    await openWebSocket(backend.port);
-    await assert.rejects(openWebSocket(backend.port));
+    assert.deepEqual(await reloadAndFetch(create(dir)), [pems.cert, pems.cert]);
+    assert.match(tls.status.problem ?? '', /uWebSockets\.js/);
+    assert.equal(warnings.length, 1);
+
+    const next = await issueNodeCert(1);
+    assert.deepEqual(await reloadAndFetch(next), [next.cert, next.cert]);
+    assert.equal(tls.status.problem, undefined);
+    assert.equal(server.httpBackend?.kind, 'uws');
+    established.write(getRequest('/health'));
+    assert.match(String(await once(established, 'data')), /^HTTP\/1.1 200/);
+  });
+}
+
+storeTest('uws: connections with the old and the new certificate share one limit', async (_, dir) => {
+  const tls = await loadFromFiles(dir);
+  const runClient = async ({ port }: HttpBackend): Promise<void> => {
+    const first = await openWebSocket(port);
+    const next = await issueNodeCert(1);
+    await writePemFiles(dir, next);
+    await pollUntil(() => tls.credentials.pems.cert === next.cert);
+    await openWebSocket(port);
+    await assert.rejects(openWebSocket(port));
     first.terminate();
-    await pollUntil(() => openWebSocket(backend.port).catch(() => false));
+    await pollUntil(() => openWebSocket(port).catch(() => false));
   };
-  await backendRunner('uws')({}, runClient, { tls: await loadFromFiles(dir), socketsMax: 2 });
+  await backendRunner('uws')({}, runClient, { tls, socketsMax: 2 });
 });
 
-storeTest('ws serves a reloaded certificate that uWebSockets.js cannot use', async (_, dir) => {
-  let poll = (): unknown => undefined;
-  const after = (_ms: number, callback: () => void) => {
-    poll = callback;
-    return { cancel: () => undefined };
-  };
-  const tls = await loadTls(await writePemFiles(dir, pems), { clock: { ...systemClock({ keepAlive: false }), after } });
-  // This listener runs first, and simulates a chain that the library cannot send.
-  tls.watch(() => Object.assign(tls.credentials, { hasIntermediateInCa: true }));
-  await using server = await Server.listen({ tls, server: 'uws' });
-  const next = await issueNodeCert(1);
-  await writePemFiles(dir, next);
-  await poll();
-  await poll();
-  assert.equal(await fetchServerCert(server.address), next.cert);
-  assert.equal(server.httpBackend?.kind, 'ws');
+storeTest('ws: connections that never start a handshake do not lock out other clients', async (_, dir) => {
+  const limits = { socketsMax: 16, connectionsMax: 8 };
+  await using server = await Server.listen({ tls: await loadFromFiles(dir), server: 'ws', limits });
+  for (let i = 0; i < 2 * limits.socketsMax; i++)
+    await new Promise((resolve) =>
+      connectPlain(parseHostPort(server.address))
+        .on('connect', () => resolve(undefined))
+        .on('error', resolve),
+    );
+  assert.match(await sendAndReadReply(server.address, { ca }, getRequest('/health')), /^HTTP\/1.1 200/);
 });
 
 for (const kind of HTTP_BACKENDS) {
@@ -154,18 +178,6 @@ for (const kind of HTTP_BACKENDS) {
     });
     socket.destroy();
     assert.equal(hasRenegotiated, false);
-  });
-
-  storeTest(`${kind}: connections that never start a handshake do not lock out other clients`, async (_, dir) => {
-    const limits = { socketsMax: 16, connectionsMax: 8 };
-    await using server = await Server.listen({ tls: await loadFromFiles(dir), server: kind, limits });
-    for (let i = 0; i < 2 * limits.socketsMax; i++)
-      await new Promise((resolve) =>
-        connectPlain(parseHostPort(server.address))
-          .on('connect', () => resolve(undefined))
-          .on('error', resolve),
-      );
-    assert.match(await sendAndReadReply(server.address, { ca }, getRequest('/health')), /^HTTP\/1.1 200/);
   });
 
   storeTest(`${kind}: immediate replies during a bulk upload arrive completely and in order`, async (_, dir) => {

@@ -109,9 +109,9 @@ storeTest('a client accepts only a server certificate from its CA that is valid 
 });
 
 storeTest(
-  'with requireClientCert, every protocol rejects a missing, untrusted, expired or node certificate',
+  'if client certificates are required, every protocol rejects a missing, untrusted, expired or node certificate',
   async (open) => {
-    const store = await open({ tls: { ...(await issueNodeCert(1)), requireClientCert: true } });
+    const store = await open({ tls: { ...(await issueNodeCert(1)), clientCerts: 'required' } });
     const { address, redisAddress = '' } = await store.serve(LISTENERS);
     // Each caller's TLS settings, with the label of the expected rejection. A node's certificate does not count as a
     // client certificate.
@@ -138,7 +138,7 @@ storeTest(
 );
 
 storeTest('with access control, a client certificate authenticates its user on every protocol', async (open) => {
-  const store = await open({ tls: await issueNodeCert(1), auth: true });
+  const store = await open({ tls: { ...(await issueNodeCert(1)), clientCerts: 'optional' }, auth: true });
   await store.users.add('alice', { certificate: true, read: ['a'] });
   await store.put('a', 'yes');
   const { address, redisAddress = '' } = await store.serve(LISTENERS);

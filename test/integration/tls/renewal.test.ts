@@ -155,7 +155,7 @@ describe('renewal', { concurrency: true }, () => {
           id,
           peers,
           logger,
-          tls: await writePemFiles(join(dir, `${id}`), await issueNodeCert(id)),
+          tls: { ...(await writePemFiles(join(dir, `${id}`), await issueNodeCert(id))), clientCerts: 'optional' },
         });
       const [store] = await Promise.all([start(1), start(2)]);
       const { address, redisAddress = '' } = await store.serve({ listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT });

@@ -9,6 +9,7 @@ import { DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS, type NodeLimits } from '../
 import { CLOCK_ASSUMPTION, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
+import { CLIENT_CERTS_CHOICES } from '../../tls/options.js';
 import { REPEATS_MAX } from '../log-rate-limiter.js';
 import {
   address,
@@ -217,10 +218,10 @@ export const OPTIONS: readonly ServeOption[] = [
   ),
   defineOption(
     'node',
-    'tlsRequireClientCert',
-    flag,
-    false,
-    'Reject clients that have no certificate signed by `tlsCa`.',
+    'tlsClientCerts',
+    choice(...CLIENT_CERTS_CHOICES),
+    'off',
+    'Whether clients may (`optional`) or must (`required`) present a certificate signed by `tlsCa`, with which users can authenticate. Both select the `ws` server. Use the same value on all nodes.',
   ),
   defineOption(
     'node',
@@ -506,7 +507,7 @@ export const SUPPORTED_OPTIONS: ReadonlySet<string> = new Set([
   'tlsCert',
   'tlsKey',
   'tlsOptional',
-  'tlsRequireClientCert',
+  'tlsClientCerts',
   'logLevel',
   'logFormat',
   'cacheBytes',

@@ -141,9 +141,8 @@ function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
 }
 
 function tlsOptionsFrom(settings: Settings): TlsOptions | undefined {
-  const names = ['tlsCa', 'tlsCert', 'tlsKey', 'tlsOptional', 'tlsRequireClientCert'];
-  const values = names.map((name) => settings.get(name)?.value);
-  const [ca, cert, key, optional, requireClientCert] = values;
+  const names = ['tlsCa', 'tlsCert', 'tlsKey', 'tlsOptional', 'tlsClientCerts'];
+  const [ca, cert, key, optional, clientCerts = 'off'] = names.map((name) => settings.get(name)?.value);
   const source = settings.get('tlsCa')?.source ?? '';
   if (ca && cert === undefined && source.startsWith('environment'))
     throw new UsageError(
@@ -151,7 +150,8 @@ function tlsOptionsFrom(settings: Settings): TlsOptions | undefined {
       'the variable applies to eraft serve as well as to the client commands',
       'specify --tls-cert and --tls-key. To serve without TLS: env -u ERAFT_TLS_CA eraft serve …',
     );
-  return values.some(Boolean) ? ({ ca, cert, key, optional, requireClientCert } as TlsOptions) : undefined;
+  const hasTls = ca || cert || key || optional || clientCerts !== 'off';
+  return hasTls ? ({ ca, cert, key, optional, clientCerts } as TlsOptions) : undefined;
 }
 
 /**

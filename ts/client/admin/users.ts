@@ -63,7 +63,8 @@ export interface Users {
    * @param rights - The rights to grant; omitted rights are denied. `read` and `write` each list up to 32 key prefixes
    *   of at most 256 bytes.
    * @returns The new user.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the name or the rights are invalid.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the name or the rights are invalid, or `ERAFT_TLS` if they
+   *   include `certificate` and the node does not accept client certificates (`tls.clientCerts`).
    * @example
    * await client.users.add('billing', { read: ['price/'], write: ['invoice/'] });
    */
@@ -73,7 +74,8 @@ export interface Users {
    * clients reconnect automatically.
    *
    * @returns The updated user.
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user does not exist or the rights are invalid.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if the user does not exist or the rights are invalid, or
+   *   `ERAFT_TLS` if the update grants `certificate` and the node does not accept client certificates.
    * @example
    * await client.users.update('billing', { limits: { requestsPerSecond: 1_000 } });
    */

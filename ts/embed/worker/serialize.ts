@@ -30,7 +30,7 @@ function mapChildren(value: unknown, convert: (child: unknown) => unknown): unkn
   return Object.fromEntries(fieldNames(value).map((name) => [name, convert(value[name])]));
 }
 
-/** Includes inherited fields and getters. Otherwise an option such as `tls.requireClientCert` could vanish silently. */
+/** Includes inherited fields and getters. Otherwise an option such as `tls.clientCerts` could vanish silently. */
 function fieldNames(record: Record<string, unknown>): string[] {
   const names = Object.keys(record);
   for (let base = Object.getPrototypeOf(record); base && base !== Object.prototype; base = Object.getPrototypeOf(base))

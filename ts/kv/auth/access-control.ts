@@ -22,12 +22,6 @@ import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
  */
 export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'ipc';
 
-/**
- * A placeholder for the common name of a client certificate. It means that the listener did not request a certificate,
- * although the client may need one to authenticate. A real name is never empty.
- */
-export const CERTIFICATE_NOT_REQUESTED = '';
-
 export interface Credentials {
   /** The user name. Empty if the caller presents only a token. */
   readonly user: string;
@@ -168,13 +162,8 @@ export class AccessControl {
   readonly #audit: AuditLog;
   /** The callers whose access can expire or be revoked. */
   readonly #revocableCallers = new Set<Caller>();
-  /** Returns whether any user may authenticate with a certificate, or undefined until the users are loaded. */
-  readonly hasCertificateUsers: () => boolean | undefined;
-  /** Set by the server. Called after users or tokens have changed. */
-  onUsersChanged: (() => void) | undefined;
 
-  constructor(policy: AccessPolicy, audit: AuditLog, hasCertificateUsers: () => boolean | undefined = () => false) {
-    this.hasCertificateUsers = hasCertificateUsers;
+  constructor(policy: AccessPolicy, audit: AuditLog) {
     this.#policy = policy;
     this.#audit = audit;
   }
@@ -187,11 +176,6 @@ export class AccessControl {
    */
   authenticate(connection: ConnectionInfo, previousCaller?: Caller): Caller | EraftError {
     const { protocol, credentials, socket } = connection;
-    if (credentials?.certificate === CERTIFICATE_NOT_REQUESTED)
-      return new EraftError(
-        'ERAFT_UNAVAILABLE',
-        'the request has no token, and this connection cannot carry a client certificate. Retry on a new connection',
-      );
     const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
     if (EraftError.is(identity)) {
       if (credentials !== undefined) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
@@ -207,7 +191,7 @@ export class AccessControl {
 
   /** Returns true if there are credentials and they are valid. Unlike `authenticate`, it involves no quotas. */
   accepts({ protocol, credentials, socket }: Pick<ConnectionInfo, 'protocol' | 'credentials' | 'socket'>): boolean {
-    if (credentials === undefined || credentials.certificate === CERTIFICATE_NOT_REQUESTED) return false;
+    if (credentials === undefined) return false;
     const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
     if (EraftError.is(identity)) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
     return !EraftError.is(identity);

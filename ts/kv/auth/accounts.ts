@@ -39,6 +39,8 @@ const ROOT_IDENTITY: Identity = {
 };
 
 export class Accounts {
+  /** True if any user may authenticate with a certificate. */
+  hasCertificateUsers = false;
   /** The hash of the root token, which is set in the node's options and grants all rights. */
   readonly #rootHash: string | undefined;
   /** A monotonic clock. `#unixMs` is the time on which the nodes agree, by which tokens expire. */
@@ -66,11 +68,6 @@ export class Accounts {
   /** True if the user table is loaded, and recent enough to serve users. */
   get isUsable(): boolean {
     return this.#byName !== undefined && !this.#mayBeOutdated();
-  }
-
-  /** Undefined until the user table has been loaded. */
-  get hasCertificateUsers(): boolean | undefined {
-    return this.#byName && [...this.#byName.values()].some(({ rights }) => rights.certificate);
   }
 
   get hasAdministrator(): boolean {
@@ -105,6 +102,7 @@ export class Accounts {
       for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
     }
     this.#byName = byName;
+    this.hasCertificateUsers = users.some(({ rights }) => rights.certificate);
   }
 
   /** Records that the in-memory table includes all changes made before `time`, a reading of `#clock`. */

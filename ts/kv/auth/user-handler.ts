@@ -16,7 +16,7 @@ import { Accounts } from './accounts.js';
 import { AuditLog } from './audit.js';
 import { LOAD_DELAY_MS_MAX, UserRefresher } from './user-refresher.js';
 import type { UserStore } from './user-store.js';
-import { applyUserChange, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
+import { applyUserChange, grantsCertificate, mayRevokeAccess, toUser, type UserTable } from './user-table.js';
 
 export interface UserOptions {
   /** Whether access control is enabled. */
@@ -45,6 +45,7 @@ const QUEUED_CHANGES_MAX = 256;
 const CONFIRM_TIMEOUT_MS = 3_000;
 /** How long any other change waits for the nodes to load it. */
 const REFRESH_TIMEOUT_MS = LOAD_DELAY_MS_MAX + 500;
+const ENABLE_CERTIFICATES_ADVICE = 'Restart every node with --tls-client-certs optional (tls.clientCerts)';
 
 interface UserHandlerDeps {
   readonly cluster: ClusterView;
@@ -56,6 +57,8 @@ interface UserHandlerDeps {
   readonly client: InternalClient;
   readonly userStore: UserStore;
   readonly recordEvent: RecordEvent;
+  /** Returns whether this node asks its clients for certificates. */
+  readonly acceptsCertificates: () => boolean;
 }
 
 /**
@@ -85,9 +88,8 @@ export class UserHandler {
     const unixMs = (): number => deps.wallClocks.now().earliest;
     const accounts = auth ? new Accounts(rootToken, clock, unixMs, maxAgeMs) : undefined;
     this.access = new AccessControl(
-      accounts?.policy ?? policy ?? ALLOW_ALL_POLICY,
+      accounts === undefined ? (policy ?? ALLOW_ALL_POLICY) : this.#policyFor(accounts),
       new AuditLog(logger, clock, deps.recordEvent),
-      accounts && (() => accounts.hasCertificateUsers),
     );
     this.#deps = deps;
     this.#refresher =
@@ -98,6 +100,21 @@ export class UserHandler {
   /** False while users are turned away because this node has no usable copy of the user table. */
   get canServeUsers(): boolean {
     return this.#accounts?.isUsable ?? true;
+  }
+
+  get hasCertificateUsers(): boolean {
+    return this.#accounts?.hasCertificateUsers ?? false;
+  }
+
+  /** A client without a token may have a certificate that this node has not asked for, so its error says that. */
+  #policyFor(accounts: Accounts): AccessPolicy {
+    return (protocol, credentials) => {
+      const identity = accounts.policy(protocol, credentials);
+      if (identity !== undefined || credentials !== undefined || protocol === 'peer') return identity;
+      if (!accounts.hasCertificateUsers || this.#deps.acceptsCertificates()) return undefined;
+      const problem = 'the request has no token, and this node does not accept client certificates';
+      return new EraftError('ERAFT_UNAUTHENTICATED', `${problem}. ${ENABLE_CERTIFICATES_ADVICE}, or send a token`);
+    };
   }
 
   tick(now: number): void {
@@ -175,6 +192,11 @@ export class UserHandler {
           'the token or the rights of the caller changed while the request was waiting',
         );
       const updatedTable = applyUserChange(table, request, this.#deps.wallClocks.now());
+      if (grantsCertificate(request, table) && !this.#deps.acceptsCertificates())
+        throw new EraftError(
+          'ERAFT_TLS',
+          `${request.name} could not authenticate with a certificate, because node ${this.#deps.cluster.membership.id} accepts none. ${ENABLE_CERTIFICATES_ADVICE}, and repeat the change`,
+        );
       if (await this.#deps.userStore.compareAndSwap(revision, updatedTable))
         return { table: updatedTable, isRevocation: mayRevokeAccess(request, table) };
     }

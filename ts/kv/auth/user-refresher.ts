@@ -174,7 +174,6 @@ export class UserRefresher {
     this.#loadedTable = table;
     this.#accounts.setUsers(table.users);
     this.#access.revalidateCallers();
-    this.#access.onUsersChanged?.();
     if (!this.#accounts.hasAdministrator)
       this.#deps.logger.warn(
         'access control is enabled, but this node has no root token and no admin user: see docs/how-to/deploy/users.md',

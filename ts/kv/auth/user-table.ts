@@ -111,6 +111,12 @@ export function mayRevokeAccess(request: UserChange, before: UserTable | undefin
   return hasRightBeyond(old, updated) || (setsRights && !hasRightBeyond(updated, old));
 }
 
+/** Returns true if the change gives the `certificate` right to a user that lacks it in `before`. */
+export function grantsCertificate(request: UserChange, before: UserTable): boolean {
+  if (!('rights' in request && request.rights.certificate)) return false;
+  return !before.users.some(({ name, rights }) => name === request.name && rights.certificate);
+}
+
 /** Returns true if `rights` has a flag or a prefix that `others` lacks. */
 function hasRightBeyond(rights: Rights, others: Rights): boolean {
   const hasOtherPrefix = (right: 'read' | 'write'): boolean =>

@@ -34,6 +34,7 @@ interface StatusCollectorDeps {
   readonly vitals: VitalSigns | undefined;
   readonly usage: ShardUsageMonitor;
   readonly hasAuth: boolean;
+  readonly hasCertificateUsers: () => boolean;
   readonly backupStatus: () => BackupStatus | undefined;
   readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
@@ -103,6 +104,7 @@ export class StatusCollector {
       ...problem,
       ...mergeTlsStatus(this.#deps.certificates),
       ...(this.#deps.hasAuth && { auth: true }),
+      ...(this.#deps.hasCertificateUsers() && { hasCertificateUsers: true }),
       ...this.#extraFields.http?.(),
       ...this.#extraFields.redis?.(),
       peers: this.#peerStatuses(),

@@ -44,7 +44,7 @@ export interface BackendRequest {
   readonly path: string;
   /** The query string without the question mark, or an empty string. */
   readonly query: string;
-  /** The common name of the client's verified certificate, or `CERTIFICATE_NOT_REQUESTED`. */
+  /** The common name of the client's verified certificate. Only `ws` can read one. */
   readonly certificate?: string | undefined;
   /**
    * The handler sets this, before it returns, if the credentials are valid or the API requires none. That exempts the
@@ -152,13 +152,10 @@ export interface BackendHandlers {
 }
 
 export interface HttpBackend {
-  /** The library that accepts new connections. */
   readonly kind: BackendKind;
-  /** Why that library is in use, as a clause to follow the word "because". */
+  /** Why this backend was chosen, as a clause to follow the word "because". */
   readonly reason: string;
   readonly port: number;
-  /** Tells the backend whether any user may authenticate with a certificate. Undefined until the users are loaded. */
-  setHasCertificateUsers?(hasUsers: boolean | undefined): void;
   /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void;
   /** Aborts all remaining connections. Idempotent. */

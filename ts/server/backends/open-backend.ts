@@ -1,4 +1,5 @@
 // Selects the HTTP backend: the faster uWebSockets.js if it is usable, and the portable node:http with ws otherwise.
+// The choice holds until the server closes.
 import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
@@ -36,8 +37,8 @@ export async function openBackend(
 
 async function openUws(options: BackendOptions, handlers: BackendHandlers, logger: Logger): Promise<HttpBackend> {
   const uws = await loadUws();
-  const { UwsFallbackBackend } = await import('./uws-fallback.js');
-  const backend = new UwsFallbackBackend(uws, options, handlers, logger);
+  const { UwsBackend } = await import('./uws.js');
+  const backend = new UwsBackend(uws, options, handlers, logger);
   await backend.listen();
   return backend;
 }

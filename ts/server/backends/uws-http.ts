@@ -11,7 +11,6 @@ export class UwsBackendRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
-  certificate: string | undefined;
   isAuthenticated = false;
   /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
   readonly hasConflictingLengths: boolean;
@@ -76,8 +75,6 @@ export class UwsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   aborted = false;
   started = false;
-  /** If set, status 503 closes the connection, so that the client retries on a new one. */
-  closesIfUnavailable = false;
   /**
    * If set, the response closes the connection. The library would otherwise parse and discard the rest of a chunked
    * request body, which may never end, and cannot be paused.
@@ -139,8 +136,7 @@ export class UwsBackendResponse implements BackendResponse {
   }
 
   #sendNow(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
-    const closeConnection =
-      headers.Connection === 'close' || this.hasUnreadChunks || (status === 503 && this.closesIfUnavailable);
+    const closeConnection = headers.Connection === 'close' || this.hasUnreadChunks;
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
     if (!this.#isHeadRequest && !closeConnection && bytes.length > 0) {
       this.#sendWithBackpressure(status, headers, bytes);

@@ -2,6 +2,7 @@
 // The library contains its own TLS implementation, BoringSSL, which requires TLS 1.2 or later and never renegotiates.
 import { createPrivateKey } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
+import type { TlsCredentials } from '../../tls/credentials.js';
 import { isPath } from '../../tls/options.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { type Uws, type UwsApp, UwsUnusableError } from './uws-loader.js';
@@ -11,13 +12,16 @@ const CIPHERS = 'ECDHE+AESGCM:ECDHE+CHACHA20';
 /** The key types and curves with which BoringSSL can sign a handshake. */
 const KEY_TYPES = ['rsa', 'ed25519', 'prime256v1', 'secp384r1', 'secp521r1'];
 
-/** @throws UwsUnusableError */
-export function createTlsApp(uws: Uws, tls: TlsContext): UwsApp {
-  const feature = unsupportedFeature(tls);
+/**
+ * @param credentials - The current ones of `tls`, or those that it is about to reload.
+ * @throws UwsUnusableError
+ */
+export function createTlsApp(uws: Uws, tls: TlsContext, credentials: TlsCredentials): UwsApp {
+  const feature = unsupportedFeature(tls, credentials);
   if (feature !== undefined) throw new UwsUnusableError(`uWebSockets.js cannot ${feature}`);
   const [cert, key] = [String(tls.options.cert), String(tls.options.key)];
   // The library reads the files itself. They must still contain what `TlsContext` has validated.
-  const { pems } = tls.credentials;
+  const { pems } = credentials;
   if (!fileEquals(cert, pems.cert) || !fileEquals(key, pems.key))
     throw new UwsUnusableError('the TLS files changed before uWebSockets.js could read them');
   try {
@@ -27,11 +31,11 @@ export function createTlsApp(uws: Uws, tls: TlsContext): UwsApp {
   }
 }
 
-function unsupportedFeature({ isOptional, requiresClientCert, options, credentials }: TlsContext): string | undefined {
-  if (isOptional) return 'accept both plaintext and TLS connections';
-  if (requiresClientCert) return 'require client certificates';
+function unsupportedFeature(tls: TlsContext, credentials: TlsCredentials): string | undefined {
+  if (tls.isOptional) return 'accept both plaintext and TLS connections, as --tls-optional requires';
+  if (tls.clientCerts !== 'off') return 'read client certificates, as --tls-client-certs requires';
   // A temporary file would put a key on disk that the application has chosen to keep in memory.
-  if (!isPath(options.cert) || !isPath(options.key)) return 'use a certificate or key that is not a file';
+  if (!isPath(tls.options.cert) || !isPath(tls.options.key)) return 'use a certificate or key that is not a file';
   if (credentials.hasIntermediateInCa) return 'send intermediate certificates that are only in the CA file';
   const key = createPrivateKey(credentials.pems.key ?? '');
   const keyType = String(key.asymmetricKeyDetails?.namedCurve ?? key.asymmetricKeyType);

@@ -12,9 +12,19 @@
 // - An HTTP write that overflows the cork buffer is lost if the socket is full, so streams are written in pieces.
 // - Unread HTTP responses are buffered without limit, so bodies are sent with `tryEnd`; see uws-unread-responses.ts.
 // - All pipelined requests of a read are delivered at once, so those without a token are limited by deferring responses.
+// - It accepts connections in a loop until none is waiting, and only closing the listening socket ends that loop.
+//
+// SAFETY: connections without a token cannot exhaust the node, although they can fill this port.
+// Claim:   at most `socketsMax` sockets stay open, so the storage and the peers keep their file descriptors.
+// Why:     a further socket is closed as it is accepted. Room returns when the library closes the sockets that have not
+//          completed their TLS handshake and the headers of a request within 8 to 12 s.
+// Limits:  the library does not identify the socket of a request or of a close event, so this code cannot close an
+//          older socket, either to admit a new one or to enforce a deadline. If a handshake is queued behind others
+//          when its deadline passes, the library overlooks that until its timer wraps around, 16 minutes later.
+// Tested:  test/integration/server/hostile-clients.test.ts, handshake-timeouts.test.ts
 import { type AddressInfo, createServer } from 'node:net';
-import { CERTIFICATE_NOT_REQUESTED } from '../../kv/auth/access-control.js';
-import type { ServerLimits } from '../limits.js';
+import { systemClock } from '../../base/clock.js';
+import { type Logger, throttledWarn } from '../../base/logger.js';
 import type { BackendHandlers, BackendOptions, HttpBackend } from './backend.js';
 import { BodyCollector } from './body.js';
 import { listenError } from './listen-error.js';
@@ -22,12 +32,14 @@ import { TurnBudget } from './turn-budget.js';
 import { TlsSendScheduler, UwsConnection } from './uws-connection.js';
 import { UwsBackendRequest, UwsBackendResponse } from './uws-http.js';
 import { LISTEN_EXCLUSIVELY, type Uws, type UwsApp, type UwsRequest, type UwsResponse } from './uws-loader.js';
+import { createTlsApp } from './uws-tls-app.js';
 
 /**
  * The limit on attempts to listen when port 0 (any free port) is requested. An attempt fails if another process takes
  * the port that `probePort` has found.
  */
 const PORT_ATTEMPTS_MAX = 8;
+const LISTEN_RETRY_MS = 1_000;
 
 /**
  * Per-socket data. uWebSockets.js makes a shallow copy of this object, so the connection is a field of it: that way,
@@ -37,60 +49,56 @@ interface UserData {
   readonly connection: UwsConnection;
 }
 
-/** Provided by backends/uws-fallback.ts. */
-interface UwsHooks {
-  /** Creates an app, with the current certificate if there is one. */
-  createApp(): UwsApp;
-  /** Returns true if a client without a token may have a certificate that would authenticate it. */
-  mayNeedCertificates(): boolean;
-  onSocketCountChange(): void;
-}
-
 export class UwsBackend implements HttpBackend {
   readonly kind = 'uws';
   readonly reason = 'it is installed and supports this configuration';
-  /** The address to which the host has resolved. */
-  ipAddress: string;
-  /** The number of TCP connections, including WebSocket connections and those in their TLS handshake. */
-  socketCount = 0;
-  webSocketCount = 0;
+  port = 0;
   readonly #uws: Uws;
-  /** The app (uWebSockets.js's name for a server instance) that is currently listening. */
-  #app: UwsApp;
-  /** All open apps, including those with an old certificate, and their connection counts. */
-  readonly #apps = new Map<UwsApp, { sockets: number }>();
-  readonly #hooks: UwsHooks;
+  /**
+   * The apps (the library's name for server instances), one for each certificate so far. The last one listens, and the
+   * others keep their connections.
+   */
+  readonly #apps: UwsApp[] = [];
   readonly #sendScheduler: TlsSendScheduler | undefined;
   readonly #options: BackendOptions;
-  readonly #limits: ServerLimits;
   readonly #bodyCollector: BodyCollector;
   readonly #handlers: BackendHandlers;
-  readonly #budget = new TurnBudget();
+  readonly #warn: Logger['warn'];
+  readonly #budgets = { requests: new TurnBudget(), refusals: new TurnBudget() };
+  readonly #stopWatchingTls: (() => void) | undefined;
+  /** The address to which the host has resolved. */
+  #ipAddress: string;
   #listenSocket: unknown;
-  #port = 0;
-  #closed = false;
+  #listenRetryTimer: NodeJS.Timeout | undefined;
+  /** The number of TCP connections, including WebSocket connections and those in their TLS handshake. */
+  #socketCount = 0;
 
-  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, hooks: UwsHooks) {
-    this.ipAddress = options.host;
-    this.#hooks = hooks;
-    this.#sendScheduler = options.tls && new TlsSendScheduler();
+  /** @throws UwsUnusableError if the library does not support the TLS settings or the certificate. */
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers, logger: Logger) {
+    const { host, tls, limits, requestMemory } = options;
+    this.#ipAddress = host;
+    this.#sendScheduler = tls && new TlsSendScheduler();
     this.#uws = uws;
-    const { limits } = options;
     this.#options = options;
-    this.#limits = limits;
-    this.#bodyCollector = new BodyCollector(options.requestMemory, limits.httpRequestMs);
+    this.#bodyCollector = new BodyCollector(requestMemory, limits.httpRequestMs);
     this.#handlers = handlers;
-    this.#app = this.#newApp();
+    this.#warn = throttledWarn(logger, systemClock({ keepAlive: false }));
+    this.#addApp(tls === undefined ? uws.App() : createTlsApp(uws, tls, tls.credentials));
+    // The library's `addServerName` cannot replace a certificate, because clients that connect to an IP address send no
+    // server name.
+    this.#stopWatchingTls = tls?.watch(
+      () => this.#reopenPort(),
+      (credentials) => this.#addApp(createTlsApp(uws, tls, credentials)),
+    );
   }
 
-  #newApp(): UwsApp {
-    const [uws, options, limits, handlers] = [this.#uws, this.#options, this.#limits, this.#handlers];
-    const app = this.#hooks.createApp();
-    const appStats = { sockets: 0 };
-    this.#apps.set(app, appStats);
-    const onSocketChange = (response: UwsResponse, change: number): void => {
-      this.#countSockets(appStats, change);
-      if (change > 0 && this.socketCount > limits.socketsMax) response.close();
+  #addApp(app: UwsApp): void {
+    const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
+    const { limits } = options;
+    this.#apps.push(app);
+    const onSocketChange = (socket: UwsResponse, change: number): void => {
+      this.#socketCount += change;
+      if (change > 0 && this.#socketCount > limits.socketsMax) this.#refuse(socket);
     };
     // Despite its name, `filter` registers a listener: `change` is 1 when a socket opens, and -1 when it closes.
     app.filter(onSocketChange);
@@ -104,7 +112,6 @@ export class UwsBackend implements HttpBackend {
       upgrade: (response, request, context) => this.#upgrade(response, request, context),
       open: (socket) => {
         const { connection } = socket.getUserData();
-        this.webSocketCount += 1;
         connection.onOpen(socket, handlers.onOpen(connection));
       },
       message: (socket, message, isBinary) =>
@@ -114,21 +121,27 @@ export class UwsBackend implements HttpBackend {
         setImmediate(() => connection.onDrain());
       },
       close: (socket, code) => {
-        this.webSocketCount -= 1;
         // The `app.filter` callback above counts opened and closed sockets, but is not called when a WebSocket closes.
-        this.#countSockets(appStats, -1);
+        this.#socketCount -= 1;
         socket.getUserData().connection.onClose(code);
       },
     });
-    return app.any('/*', (response, request) => this.#onRequest(response, request));
+    app.any('/*', (response, request) => this.#onRequest(response, request));
+  }
+
+  #refuse(socket: UwsResponse): void {
+    socket.close();
+    this.#warn('refusing new clients, because all connections are in use. If they are idle, use --server ws', {
+      socketsMax: this.#options.limits.socketsMax,
+    });
+    // A flood could otherwise keep the library accepting, and the event loop from running anything else.
+    if (!this.#budgets.refusals.tryStep()) this.#reopenPort();
   }
 
   #onRequest(nativeResponse: UwsResponse, nativeRequest: UwsRequest): void {
     const isHead = nativeRequest.getCaseSensitiveMethod() === 'HEAD';
-    const response = new UwsBackendResponse(nativeResponse, isHead, this.#limits.httpIdleMs);
+    const response = new UwsBackendResponse(nativeResponse, isHead, this.#options.limits.httpIdleMs);
     const request = new UwsBackendRequest(nativeRequest, nativeResponse, response, this.#bodyCollector);
-    request.certificate = this.#certificate;
-    response.closesIfUnavailable = request.certificate !== undefined;
     if (request.hasConflictingLengths) {
       this.#limitUnauthenticated(response);
       response.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
@@ -146,18 +159,10 @@ export class UwsBackend implements HttpBackend {
    * response. Deferring the response therefore ends a long pipeline, and only delays a client that does not pipeline.
    */
   #limitUnauthenticated(response: UwsBackendResponse): void {
-    if (this.#budget.tryStep()) return;
+    if (this.#budgets.requests.tryStep()) return;
     // The library would go on parsing chunks while the response waits.
     if (response.hasUnreadChunks) response.destroy();
-    else this.#budget.enqueue(response.deferSend());
-  }
-
-  get #certificate(): string | undefined {
-    return this.#hooks.mayNeedCertificates() ? CERTIFICATE_NOT_REQUESTED : undefined;
-  }
-
-  get port(): number {
-    return this.#port;
+    else this.#budgets.requests.enqueue(response.deferSend());
   }
 
   /** @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be bound. */
@@ -165,71 +170,60 @@ export class UwsBackend implements HttpBackend {
     const { host, port } = this.#options;
     for (let attempt = 1; !this.#listenSocket; attempt += 1) {
       const probe = await probePort(host, port);
-      this.ipAddress = probe.address;
+      this.#ipAddress = probe.address;
       if (probe.error === undefined) this.#listenAt(probe.port);
       // Another process may have taken the port after the probe.
       const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
       // On success, the loop's condition ends the loop.
       if (this.#listenSocket || shouldRetry) continue;
-      this.#closed = true;
-      this.#app.close();
+      await this.close();
       throw listenError(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
     }
   }
 
-  /**
-   * Moves the port to a new app with the current certificate, or throws. The library's `addServerName` is no
-   * alternative, because clients that connect to an IP address send no server name.
-   */
-  replaceApp(): void {
-    const newApp = this.#newApp();
-    if (this.#listenSocket) this.#uws.us_listen_socket_close(this.#listenSocket);
-    this.#app = newApp;
-    this.#listenAt(this.#port);
-    for (const [app, { sockets }] of this.#apps)
-      if (app !== newApp && sockets === 0 && this.#apps.delete(app)) app.close();
-    if (!this.#listenSocket)
-      throw new Error(`uWebSockets.js could not rebind port ${this.#port} after reloading the certificate`);
-  }
-
   /** Sets `#listenSocket`, to a falsy value on failure. `listen` calls its callback synchronously. */
   #listenAt(port: number): void {
-    this.#app.listen(this.ipAddress, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
+    this.#apps.at(-1)?.listen(this.#ipAddress, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
       this.#listenSocket = listenSocket;
     });
-    if (this.#listenSocket) this.#port = this.#uws.us_socket_local_port(this.#listenSocket);
+    if (this.#listenSocket) this.port = this.#uws.us_socket_local_port(this.#listenSocket);
+  }
+
+  /** Moves the port to a new listening socket of the latest app, which resets the connections not yet accepted. */
+  #reopenPort(): void {
+    if (!this.#listenSocket) return;
+    this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#listenUntilSuccess();
+  }
+
+  #listenUntilSuccess(): void {
+    this.#listenAt(this.port);
+    if (this.#listenSocket) return;
+    this.#warn('cannot listen for clients again; retrying. Check whether another process has taken the port', {
+      port: this.port,
+    });
+    this.#listenRetryTimer = setTimeout(() => this.#listenUntilSuccess(), LISTEN_RETRY_MS);
   }
 
   stopListening(): void {
-    if (!this.#listenSocket) return;
-    this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#stopWatchingTls?.();
+    clearTimeout(this.#listenRetryTimer);
+    if (this.#listenSocket) this.#uws.us_listen_socket_close(this.#listenSocket);
     this.#listenSocket = undefined;
   }
 
   async close(): Promise<void> {
+    this.stopListening();
     // Immediates run in order, so the scheduler sends the last responses and close frames first.
     if (this.#sendScheduler?.waiting !== undefined) await new Promise((resolve) => setImmediate(resolve));
-    if (this.#closed) return;
-    this.#closed = true;
-    this.stopListening();
-    for (const app of this.#apps.keys()) app.close();
-  }
-
-  #countSockets(appStats: { sockets: number }, change: number): void {
-    appStats.sockets += change;
-    this.socketCount += change;
-    this.#hooks.onSocketCountChange();
+    for (const app of this.#apps.splice(0)) app.close();
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
     const remote = Buffer.from(response.getRemoteAddressAsText()).toString();
-    const rejection = this.#handlers.checkUpgrade({
-      remote,
-      certificate: this.#certificate,
-      header: (name) => request.getHeader(name),
-    });
+    const rejection = this.#handlers.checkUpgrade({ remote, header: (name) => request.getHeader(name) });
     if (rejection !== undefined) {
-      const refusal = new UwsBackendResponse(response, /* isHeadRequest */ false, this.#limits.httpIdleMs);
+      const refusal = new UwsBackendResponse(response, /* isHeadRequest */ false, this.#options.limits.httpIdleMs);
       this.#limitUnauthenticated(refusal);
       refusal.send(rejection.status, { 'Content-Type': 'text/plain', Connection: 'close' }, rejection.body);
       return;

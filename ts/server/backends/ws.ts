@@ -1,4 +1,5 @@
 // The portable HTTP backend, built on node:http and the ws package.
+import { once } from 'node:events';
 import { createServer, IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -44,15 +45,10 @@ export async function openWsBackend(
   handlers: BackendHandlers,
   reason: string,
   logger: Logger,
-): Promise<WsBackend> {
+): Promise<HttpBackend> {
   const backend = new WsBackend(options, handlers, reason);
   await backend.listen(logger);
   return backend;
-}
-
-/** The limit on connections that are still in their TLS handshake. */
-export function pendingHandshakesMax({ socketsMax }: ServerLimits): number {
-  return Math.ceil(socketsMax / 4);
 }
 
 interface HttpConnection {
@@ -62,7 +58,7 @@ interface HttpConnection {
   readonly certificate: string | undefined;
 }
 
-export class WsBackend implements HttpBackend {
+class WsBackend implements HttpBackend {
   readonly kind = 'ws';
   readonly reason: string;
   readonly #options: BackendOptions;
@@ -82,8 +78,6 @@ export class WsBackend implements HttpBackend {
   readonly #budgets = { new: new TurnBudget(), anonymous: new TurnBudget(), authenticated: new TurnBudget() };
   readonly #livenessTimer: NodeJS.Timeout;
   #socketCount = 0;
-  /** The sockets that another backend has open on this port. */
-  #reservedSockets = 0;
   #tlsAcceptor: TlsAcceptor | undefined;
   /** Set by the first call of `close`. Resolves when the backend has closed. */
   #closed: Promise<void> | undefined;
@@ -120,26 +114,14 @@ export class WsBackend implements HttpBackend {
     return (this.#listener.address() as AddressInfo).port;
   }
 
-  /** Counts the sockets that another backend has open on this port against `socketsMax`. */
-  reserveSockets(count: number): void {
-    this.#reservedSockets = count;
-  }
-
-  listen(logger: Logger): Promise<void> {
+  async listen(logger: Logger): Promise<void> {
     const { host, port } = this.#options;
-    return new Promise((resolve, reject) => {
-      const onError = (cause: Error): void => {
-        clearInterval(this.#livenessTimer);
-        reject(listenError(host, port, cause));
-      };
-      this.#listener.once('error', onError);
-      this.#listener.listen({ host, port, exclusive: true }, () => {
-        this.#listener.off('error', onError);
-        this.#listener.on('error', (error) => logger.warn('cannot accept a client', { error }));
-        this.#acceptConnections();
-        resolve();
-      });
+    await once(this.#listener.listen({ host, port, exclusive: true }), 'listening').catch((cause) => {
+      clearInterval(this.#livenessTimer);
+      throw listenError(host, port, cause);
     });
+    this.#listener.on('error', (error) => logger.warn('cannot accept a client', { error }));
+    this.#acceptConnections();
   }
 
   /** Passes new connections to node:http, after the TLS handshake if there is one. */
@@ -147,7 +129,8 @@ export class WsBackend implements HttpBackend {
     this.#http.emit('listening'); // starts the timer that enforces the request timeouts
     const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
-      pendingMax: pendingHandshakesMax(this.#limits),
+      // At most a quarter of the connections may be in the TLS handshake.
+      pendingMax: this.#limits.socketsMax / 4,
       onAccepted: (socket) => this.#serveHttp(socket),
       encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
     });
@@ -161,8 +144,7 @@ export class WsBackend implements HttpBackend {
 
   /** Counts a new socket against `socketsMax`. At the limit, it replaces the oldest one that has not authenticated. */
   #tryAdmit(socket: Socket): boolean {
-    const isFull = this.#socketCount + this.#reservedSockets >= this.#limits.socketsMax;
-    if (isFull && !this.#unauthenticated.closeOldest()) return false;
+    if (this.#socketCount >= this.#limits.socketsMax && !this.#unauthenticated.closeOldest()) return false;
     this.#socketCount += 1;
     socket.once('close', () => {
       this.#socketCount -= 1;

@@ -81,36 +81,38 @@ export async function testSecureCluster(sandbox: Sandbox, takeSnippet: TakeSnipp
   await application.run(takeSnippet('node app.mjs'), /^hello\nERAFT_FORBIDDEN\n$/);
 }
 
-async function startSecureNode(sandbox: Sandbox, id: number, membershipFlags: string): Promise<void> {
+async function startSecureNode(sandbox: Sandbox, id: number, flags: string): Promise<void> {
   const machine = await addHost(sandbox, id);
   await machine.run('mkdir -p etc/eraft');
   for (const end of ['crt', 'key'])
     await machine.run(`cp ../10.0.0.9/eraft-certs/node-${id}.${end} etc/eraft/node.${end}`);
   const tlsFlags = '--tls-cert etc/eraft/node.crt --tls-key etc/eraft/node.key';
-  await machine.start(`eraft serve --listen 10.0.0.${id}:2460 ${AUTH_FLAGS} ${tlsFlags} ${membershipFlags}`);
+  await machine.start(`eraft serve --listen 10.0.0.${id}:2460 ${AUTH_FLAGS} ${tlsFlags} ${flags}`);
 }
 
 /** Starts three nodes with TLS and access control, and returns a workstation that is set up to administer them. */
-async function startSecureCluster(sandbox: Sandbox): Promise<Machine> {
+async function startSecureCluster(sandbox: Sandbox, flags = ''): Promise<Machine> {
   const workstation = await addHost(sandbox, 9);
   await runAll(workstation, [
     'eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token',
     'export ERAFT_ENDPOINTS=10.0.0.1:2460 ERAFT_TLS_CA=eraft-certs/ca.crt ERAFT_TOKEN_FILE=eraft-certs/root.token',
   ]);
-  await Promise.all([1, 2, 3].map((id) => startSecureNode(sandbox, id, `--id ${id} --peers ${PEER_LIST}`)));
+  await Promise.all([1, 2, 3].map((id) => startSecureNode(sandbox, id, `--id ${id} --peers ${PEER_LIST} ${flags}`)));
   await workstation.retryUntil('eraft node list', votersPattern(3));
   return workstation;
 }
 
 export async function testCertificates(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
-  const workstation = await startSecureCluster(sandbox);
+  const clientCerts = '--tls-client-certs optional';
+  assert.ok(readText('docs/how-to/deploy/certificates.md').includes(clientCerts));
+  const workstation = await startSecureCluster(sandbox, clientCerts);
   // Node 1 must present its renewed certificate without a restart.
   await runAll(workstation, ['--force', 'scp', 'scp'].map(takeSnippet));
   const renewed = await workstation.run('openssl x509 -noout -enddate -serial -in eraft-certs/node-1.crt');
   await workstation.retryUntil(`${takeSnippet('s_client')} -serial`, new RegExp(renewed));
 
   await workstation.run(takeSnippet('cert node 4'));
-  await startSecureNode(sandbox, 4, '--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470');
+  await startSecureNode(sandbox, 4, `--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470 ${clientCerts}`);
   await runAll(workstation, ['cert client', 'user add'].map(takeSnippet));
   await workstation.retryUntil(takeSnippet('node list'), /^4 +learner +yes/m);
 }
