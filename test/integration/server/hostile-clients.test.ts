@@ -251,7 +251,12 @@ const HOSTILE_CLIENTS: readonly HostileClient[] = [
   { name: 'sends blank lines', listener: 'http', attack: flood('\r\n', HEALTH) },
   { name: 'sends endless headers', listener: 'http', attack: flood('a: b\r\n', 'GET / HTTP/1.1\r\n'), closedMin: 4 },
   { name: 'sends pings after an upgrade', listener: 'http', attack: flood('\x89\x80\0\0\0\0', UPGRADE), closedMin: 4 },
-  { name: 'never ends its headers', listener: 'http', attack: (socket) => socket.write('GET /'), ...MORE_THAN_FIT },
+  {
+    name: 'never ends its headers',
+    listener: 'http',
+    attack: (socket) => socket.write(HEALTH.trimEnd()),
+    ...MORE_THAN_FIT,
+  },
   {
     name: 'stalls its TLS handshake',
     listener: 'http',

@@ -3,7 +3,7 @@
 //
 // Needs: openssl
 import assert from 'node:assert/strict';
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
@@ -15,6 +15,7 @@ import { type ConnectionOptions, connect, type TLSSocket } from 'node:tls';
 import { WebSocket } from 'ws';
 import { systemClock } from '../../../ts/base/clock.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
+import { EXIT } from '../../../ts/cli/exit.js';
 import type { BackendHandlers, BackendSocket, HttpBackend } from '../../../ts/server/backends/backend.js';
 import { Server } from '../../../ts/server/server.js';
 import { loadTls } from '../../../ts/tls/load.js';
@@ -29,7 +30,10 @@ import {
   sendAndReadReply,
   writePemFiles,
 } from '../../support/certificates.js';
+import { CLI_PATH, cleanEnvironment } from '../../support/cli.js';
+import { TEST_TIMEOUT_MS } from '../../support/directories.js';
 import { BACKEND_OPTIONS, backendRunner, HTTP_BACKENDS, NOOP_CONNECTION_EVENTS } from '../../support/http.js';
+import { assertMentions } from '../../support/messages.js';
 import { seededBytes } from '../../support/seeds.js';
 import { storeTest } from '../../support/stores.js';
 
@@ -65,6 +69,23 @@ storeTest('settings that uWebSockets.js cannot honour select ws, or fail if uws 
     await using server = await Server.listen({ tls });
     assert.equal(server.httpBackend?.kind, 'ws');
     assert.match(server.httpBackend.reason, reason);
+  }
+});
+
+storeTest('eraft serve names the option that conflicts with --tls-client-certs', async (_, dir) => {
+  const { ca, cert, key } = await writePemFiles(dir, pems);
+  const serve = [CLI_PATH, 'serve', '--data-dir', join(dir, 'data'), '--listen', ANY_LOCAL_PORT];
+  const keyPair = ['--tls-cert', cert, '--tls-key', key];
+  for (const [flags, mention] of [
+    [['optional'], '--tls-cert'],
+    [['optional', ...keyPair], '--tls-ca'],
+    [['optional', ...keyPair, '--tls-ca', ca, '--server', 'uws'], '--server ws'],
+    [['required', ...keyPair, '--tls-ca', ca, '--tls-optional'], 'optional'],
+  ] as const) {
+    const options = { encoding: 'utf8', env: cleanEnvironment(), timeout: TEST_TIMEOUT_MS } as const;
+    const { status, stderr } = spawnSync(process.execPath, [...serve, '--tls-client-certs', ...flags], options);
+    assert.equal(status, EXIT.usage, stderr);
+    assertMentions(stderr, mention);
   }
 });
 
