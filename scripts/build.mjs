@@ -1,7 +1,10 @@
 // `npm run build`: builds a fresh clone. Cargo and tsc decide what is up to date.
 //
+//   --level NAME     the packages to install: product (the default), quick or slow; see lib/packages.mjs
+//   --packages-only  only installs the packages
+//   --without-addon  skips RocksDB and Rust
+//
 // This script runs before `npm ci`, so it imports npm packages only after it has installed them.
-import { createHash } from 'node:crypto';
 import {
   cpSync,
   existsSync,
@@ -13,36 +16,18 @@ import {
   statSync,
   writeFileSync,
 } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { buildBundles } from './lib/bundles.mjs';
 import { run, runAsScript, runPackage } from './lib/commands.mjs';
+import { readIfExists, writeIfChanged } from './lib/files.mjs';
+import { installPackages } from './lib/packages.mjs';
 import { ADDON, BUILD, LIBRARY, ROOT, TARGET } from './lib/paths.mjs';
 import { checkPrerequisites } from './lib/prerequisites.mjs';
 import { buildRocksdb } from './lib/rocksdb.mjs';
 
 /** Where napi-derive writes the type definitions of the binding while it compiles. */
 const NATIVE_TYPES = join(TARGET, 'release/native-types');
-
-function readIfExists(path) {
-  return existsSync(path) ? readFileSync(path, 'utf8') : undefined;
-}
-
-function writeIfChanged(path, text) {
-  if (readIfExists(path) === text) return;
-  mkdirSync(dirname(path), { recursive: true });
-  writeFileSync(path, text);
-}
-
-async function installPackages() {
-  // `npm ci` empties node_modules first, so an interrupted installation has no stamp.
-  const stamp = join(ROOT, 'node_modules/.eraft-installed');
-  const wanted = createHash('sha256')
-    .update(`${ADDON}\n${readFileSync(join(ROOT, 'package-lock.json'))}`)
-    .digest('hex');
-  if (readIfExists(stamp) === wanted) return;
-  await run('npm', ['ci', '--no-audit', '--no-fund', '--include=dev', '--include=optional'], { show: true });
-  writeFileSync(stamp, wanted);
-}
 
 /** Makes every cargo command in the clone link the cached RocksDB, including those of an editor. */
 async function configureCargo() {
@@ -82,66 +67,6 @@ export async function outdatedLoaderFiles() {
   return Object.entries(files).filter(([path, text]) => readIfExists(join(ROOT, path)) !== text);
 }
 
-/** The npm packages that the bundles below contain. Each bundle and the release's notices carry their licences. */
-export const INLINED_PACKAGES = {
-  tuples: ['fdb-tuple'],
-  s3: ['@aws-sdk/client-s3', '@smithy/core'],
-  console: ['preact', 'uplot'],
-};
-
-const licence = (name) => `${name}\n\n${readFileSync(join(ROOT, 'node_modules', name, 'LICENSE'))}`;
-const licenceFooter = (names) => ({ js: `/*\n${names.map(licence).join('\n\n')}*/` });
-
-/** Replaces tsc's output for ts/client/tuple-layer.ts, which explains why. */
-async function bundleTupleLayer() {
-  const esbuild = await import('esbuild');
-  const { outputFiles } = await esbuild.build({
-    absWorkingDir: ROOT,
-    entryPoints: ['ts/client/tuple-layer.ts'],
-    bundle: true,
-    platform: 'node',
-    format: 'esm',
-    // `assert` is the only module that the library requires.
-    banner: { js: "import nodeAssert from 'node:assert';\nconst require = () => nodeAssert;" },
-    footer: licenceFooter(INLINED_PACKAGES.tuples),
-    write: false,
-  });
-  writeIfChanged(join(BUILD, 'ts/client/tuple-layer.js'), outputFiles[0].text);
-}
-
-/** Replaces tsc's output for ts/backup/s3-sdk.ts, which explains why. */
-async function bundleS3Sdk() {
-  const esbuild = await import('esbuild');
-  const { outputFiles } = await esbuild.build({
-    absWorkingDir: ROOT,
-    entryPoints: ['ts/backup/s3-sdk.ts'],
-    bundle: true,
-    platform: 'node',
-    format: 'esm',
-    mainFields: ['module', 'main'],
-    footer: licenceFooter(INLINED_PACKAGES.s3),
-    write: false,
-  });
-  writeIfChanged(join(BUILD, 'ts/backup/s3-sdk.js'), outputFiles[0].text);
-}
-
-/** Bundles the web console and the charts of `eraft bench` into build/ts/console, with their libraries' licences. */
-async function bundleConsole() {
-  const esbuild = await import('esbuild');
-  await esbuild.build({
-    absWorkingDir: join(ROOT, 'ts/console'),
-    entryPoints: ['console.tsx', 'console.css', 'index.html', 'icon.svg', 'bench-report.ts', 'bench-report.css'],
-    loader: { '.html': 'copy', '.svg': 'copy' },
-    outdir: join(BUILD, 'ts/console'),
-    bundle: true,
-    minify: true,
-    format: 'esm',
-    target: 'es2022',
-    footer: licenceFooter(INLINED_PACKAGES.console),
-    logLevel: 'silent',
-  });
-}
-
 /** tsc leaves the output of deleted and renamed sources behind, where a test or a package could still find it. */
 function removeOrphanedOutput() {
   for (const directory of ['ts', 'test', 'bench'].filter((each) => existsSync(join(BUILD, each)))) {
@@ -154,31 +79,37 @@ function removeOrphanedOutput() {
 }
 
 /**
- * Builds the addon, the web console and the TypeScript.
+ * Builds the addon, the bundles, and all TypeScript whose packages are installed.
  *
+ * @param options.level - The packages to install. The generator of the addon's loader is among those of `quick`.
  * @param options.forTests - Leaves the committed loader of the addon as it is, because tests do not change sources.
  */
-export async function build({ forTests = false } = {}) {
+export async function build({ level, forTests = false }) {
   if (!existsSync(join(TARGET, LIBRARY))) await checkPrerequisites({ forTests });
-  await installPackages();
+  const installed = await installPackages(level);
   await configureCargo();
   await buildAddon();
-  if (!forTests) for (const [path, text] of await outdatedLoaderFiles()) writeFileSync(join(ROOT, path), text);
-  await buildJavaScript();
+  if (!forTests && installed.name !== 'product')
+    for (const [path, text] of await outdatedLoaderFiles()) writeFileSync(join(ROOT, path), text);
+  await buildJavaScript(installed);
 }
 
-async function buildJavaScript() {
-  await runPackage('tsc', ['-p', '.'], { show: true });
+async function buildJavaScript({ project }) {
+  // The projects of all levels write the same files, so they must share the record of what is up to date.
+  await runPackage('tsc', ['-p', project, '--tsBuildInfoFile', join(BUILD, 'tsconfig.tsbuildinfo')], { show: true });
   removeOrphanedOutput();
-  await bundleTupleLayer();
-  await bundleS3Sdk();
-  await bundleConsole();
+  await buildBundles();
 }
+
+const OPTIONS = {
+  level: { type: 'string', default: 'product' },
+  'packages-only': { type: 'boolean' },
+  'without-addon': { type: 'boolean' },
+};
 
 await runAsScript(import.meta, async (args) => {
-  const options = { 'packages-only': { type: 'boolean' }, 'without-addon': { type: 'boolean' } };
-  const { values } = parseArgs({ args, options });
-  if (values['packages-only']) await installPackages();
-  else if (values['without-addon']) await installPackages().then(buildJavaScript);
-  else await build();
+  const { values } = parseArgs({ args, options: OPTIONS });
+  if (values['packages-only']) await installPackages(values.level);
+  else if (values['without-addon']) await buildJavaScript(await installPackages(values.level));
+  else await build({ level: values.level });
 });

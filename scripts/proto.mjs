@@ -1,4 +1,4 @@
-// Generates TypeScript and Rust from proto/*.fbs with the flatc that package-lock.json pins.
+// Generates TypeScript and Rust from proto/*.fbs with the flatc that tools/quick pins.
 //
 // `node scripts/proto.mjs` writes the files. With `--check`, it fails if the existing files are out of date.
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises';

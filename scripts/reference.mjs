@@ -3,7 +3,6 @@
 // Each page has a template of the same name in scripts/reference/. The template holds the prose, and a `{{name}}` for
 // each part that is generated. With `--check`, this script writes nothing, and fails if a page is out of date.
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { Command } from 'commander';
 import { ERRORS } from '../build/ts/base/errors.js';
 import { formatBytes, formatDuration } from '../build/ts/base/format.js';
 import { LIMITS } from '../build/ts/base/limits.js';
@@ -12,6 +11,7 @@ import { flagName, OPTION_SECTIONS, OPTIONS } from '../build/ts/cli/config/optio
 import { ADVICE } from '../build/ts/cli/error-advice.js';
 import { EXIT } from '../build/ts/cli/exit.js';
 import { PROCESS_IO } from '../build/ts/cli/io.js';
+import { Command } from '../build/ts/cli/libraries/commander.js';
 import { buildProgram } from '../build/ts/cli/program.js';
 import { REDIS_COMMANDS } from '../build/ts/proto/redis-commands.js';
 import { renderMetrics } from '../build/ts/server/metrics.js';

@@ -4,8 +4,15 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { environmentOf, missingRequirements, runsInVirtualTime, TEST_FILES, TIERS } from '../test/tiers.mjs';
-import { build } from './build.mjs';
+import {
+  buildForTests,
+  environmentOf,
+  levelFor,
+  missingRequirements,
+  runsInVirtualTime,
+  TEST_FILES,
+  TIERS,
+} from '../test/tiers.mjs';
 import { Failure, forEachConcurrently, run, runAsScript } from './lib/commands.mjs';
 import { ROOT } from './lib/paths.mjs';
 import { TestProcess, WATCHDOG_MS } from './lib/test-process.mjs';
@@ -162,13 +169,17 @@ class TestRun {
   }
 }
 
-/** Runs the files whose path contains `pattern`, or else the tests whose name does. */
-async function runMatching(tests, pattern, name) {
-  const files = TEST_FILES.filter((source) => source.includes(pattern));
-  if (files.length > 0 || name !== undefined) return tests.files(files, { name });
+/** Selects the files whose path contains `pattern`, or else the tests whose name does. */
+function select(pattern, name) {
+  const files = TEST_FILES.filter((source) => source.includes(pattern.replace(/^\.\//, '')));
+  if (files.length > 0 || name !== undefined) return { pattern, files, name, includesRust: false };
   const sources = TEST_FILES.filter((source) => readFileSync(join(ROOT, source), 'utf8').includes(pattern));
-  await tests.files(sources, { name: pattern });
-  if (/^[\w:]+$/.test(pattern)) await tests.cargoTest(pattern);
+  return { pattern, files: sources, name: pattern, includesRust: /^[\w:]+$/.test(pattern) };
+}
+
+async function runSelection(tests, { pattern, files, name, includesRust }) {
+  await tests.files(files, { name });
+  if (includesRust) await tests.cargoTest(pattern);
 }
 
 await runAsScript(import.meta, async (args) => {
@@ -185,10 +196,12 @@ await runAsScript(import.meta, async (args) => {
   if (process.env.ERAFT_SEED) print(`ERAFT_SEED=${process.env.ERAFT_SEED}`);
 
   const tests = new TestRun({ verbose: patterns.length > 0 });
-  if (await tests.check('build', () => build({ forTests: true }))) {
+  const selections = patterns.map((pattern) => select(pattern, values.name));
+  const files = selections.flatMap((selection) => selection.files);
+  if (await tests.check('build', () => buildForTests(levelFor(tiers, files)))) {
     for (const tier of tiers) await tests.expectTests(tier, () => TIERS[tier](tests));
-    for (const pattern of patterns)
-      await tests.expectTests(pattern, () => runMatching(tests, pattern.replace(/^\.\//, ''), values.name));
+    for (const selection of selections)
+      await tests.expectTests(selection.pattern, () => runSelection(tests, selection));
   }
   return tests.report();
 });

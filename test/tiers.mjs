@@ -8,9 +8,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
-import { outdatedLoaderFiles } from '../scripts/build.mjs';
+import { build, outdatedLoaderFiles } from '../scripts/build.mjs';
 import { Failure, run, runPackage, succeeds } from '../scripts/lib/commands.mjs';
 import { ROOT } from '../scripts/lib/paths.mjs';
+import { findUwsModule } from '../scripts/lib/uws.mjs';
 
 const DIRECTORIES = ['unit', 'sim', 'smoke', 'integration', 'e2e'];
 
@@ -57,10 +58,24 @@ export function missingRequirements(name) {
 
 /**
  * Returns the changes to the environment for a file. With NODE_EXTRA_CA_CERTS, each of the many Node processes that
- * the tests start spends 100 ms on loading certificates, which only the installation from the npm registry needs.
+ * the tests start spends 100 ms on loading certificates, which only the installation from the npm registry needs. An
+ * installed eraft is tested without the clone's uWebSockets.js.
  */
 export function environmentOf(file) {
-  return isWithin(file, 'e2e/package') ? {} : { NODE_EXTRA_CA_CERTS: undefined };
+  return isWithin(file, 'e2e/package') ? { ERAFT_UWS_MODULE: undefined } : { NODE_EXTRA_CA_CERTS: undefined };
+}
+
+/** Returns the level of packages (scripts/lib/packages.mjs) that some tiers and some files need. */
+export function levelFor(tiers, files) {
+  const areTiersQuick = tiers.every((tier) => ['quick', 'rust', 'sim'].includes(tier));
+  const areFilesQuick = files.every((file) => runsInVirtualTime(file) || isWithin(file, 'smoke'));
+  return areTiersQuick && areFilesQuick ? 'quick' : 'slow';
+}
+
+/** Builds the clone, and makes the processes that this one starts serve with uWebSockets.js. */
+export async function buildForTests(level) {
+  await build({ level, forTests: true });
+  process.env.ERAFT_UWS_MODULE = await findUwsModule();
 }
 
 /** Whether a file runs in virtual time, and can therefore run in the same process as the file before it. */

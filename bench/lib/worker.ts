@@ -21,9 +21,9 @@ interface Call {
 
 type Reply = { readonly id: number } & ({ readonly result: unknown } | { readonly error: string });
 
-/** Returns the environment without `ERAFT_*` variables, which would reconfigure nodes and clients. */
+/** Returns the environment without the `ERAFT_*` variables that would reconfigure nodes and clients. */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
-  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_')));
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^ERAFT_(?!UWS_MODULE$)/.test(name)));
 }
 
 /**

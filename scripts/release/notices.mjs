@@ -1,11 +1,11 @@
 // Collects the licences of the code of others that eraft distributes: the crates and C libraries in the addon, and the
-// npm packages that the build inlines. As a script, it writes them to the root of the clone, for `npm pack`.
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+// npm packages that the build bundles. As a script, it writes them to the root of the clone, for `npm pack`.
+import { writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { INLINED_PACKAGES } from '../build.mjs';
+import { bundledComponents } from '../lib/bundles.mjs';
 import { cargoPackages, Failure, run, runAsScript } from '../lib/commands.mjs';
+import { componentOf, noticeSections, readNotice } from '../lib/licences.mjs';
 import { ROOT } from '../lib/paths.mjs';
-import { withDependencies } from './npm-dependencies.mjs';
 import { PLATFORMS } from './platforms.mjs';
 
 export const NOTICES_FILE = 'THIRD-PARTY-NOTICES.txt';
@@ -32,24 +32,6 @@ The addon also contains the Rust standard library (MIT OR Apache-2.0). Its relea
 libc++, libc++abi and libunwind (Apache-2.0 WITH LLVM-exception) and Zig's compiler runtime (MIT, Copyright (c) Zig
 contributors).`;
 
-/** Returns a licence file, or the comment of a C header that holds the licence. */
-function readNotice(path) {
-  const text = readFileSync(path, 'utf8');
-  if (!path.endsWith('.h')) return text.trim();
-  const comment = text.match(/\/\*.*?\*\//gs).find((each) => each.includes('"AS IS"'));
-  if (comment === undefined) throw new Failure(`${path} no longer contains a licence`);
-  return comment;
-}
-
-/** Describes a crate or an npm package. Some of them name a standard licence, but do not contain its text. */
-export function componentOf({ name, version, license, dir, repository, authors = [] }) {
-  const files = readdirSync(dir).filter((file) => /^(licen[cs]e|copying|notice)/i.test(file));
-  const notices = files.map((file) => readNotice(join(dir, file)));
-  const owner = authors.join(', ') || `the authors of ${repository?.url ?? repository ?? name}`;
-  if (notices.length === 0) notices.push(`Copyright ${owner}. The text of the licence appears elsewhere in this file.`);
-  return { name: `${name} ${version}`, license, notices };
-}
-
 async function addonComponents() {
   const crates = (await cargoPackages()).map((crate) => ({ ...crate, dir: dirname(crate.manifest_path) }));
   const targets = PLATFORMS.map(({ triple }) => `--target=${triple}`);
@@ -69,16 +51,12 @@ async function addonComponents() {
  * @throws {@link Failure} if a component has a licence that is not known to be permissive.
  */
 export async function thirdPartyNotices(more = []) {
-  const inlined = withDependencies(Object.values(INLINED_PACKAGES).flat()).map(componentOf);
-  const namesByNotice = new Map();
-  for (const { name, license = 'none', notices } of [...(await addonComponents()), ...inlined, ...more]) {
+  const components = [...(await addonComponents()), ...bundledComponents(), ...more];
+  for (const { name, license = 'none' } of components) {
     if (!license.split(/ OR | AND |\//).every((id) => PERMISSIVE.includes(id.replaceAll(/[()]/g, ''))))
       throw new Failure(`${name} has the licence '${license}'. Review it, and add it to scripts/release/notices.mjs`);
-    for (const notice of notices)
-      namesByNotice.set(notice, new Set(namesByNotice.get(notice)).add(`${name} (${license})`));
   }
-  const sections = [...namesByNotice].map(([notice, names]) => `${[...names].join('\n')}\n\n${notice}`);
-  return `${[INTRODUCTION, ...sections].join(`\n\n${'='.repeat(120)}\n`)}\n`;
+  return `${[INTRODUCTION, ...noticeSections(components)].join(`\n\n${'='.repeat(120)}\n`)}\n`;
 }
 
 await runAsScript(import.meta, async () => writeFileSync(join(ROOT, NOTICES_FILE), await thirdPartyNotices()));

@@ -44,7 +44,7 @@ async function stagePlatformPackages(platforms, isRelease) {
 /** Prepares the main package, without the addon and the development fields of the manifest. */
 function stageMainPackage(platformPackages) {
   const dir = createTempDir();
-  const { scripts, devDependencies, overrides, workspaces, napi, ...manifest } = MANIFEST;
+  const { scripts, devDependencies, napi, ...manifest } = MANIFEST;
   // npm selects the files, so the clone is packed once and extracted again.
   execFileSync('tar', ['-xzf', npmPack(ROOT, dir), '-C', dir]);
   manifest.files = manifest.files.filter((path) => !path.endsWith('.node'));

@@ -7,12 +7,14 @@
 // A single executable would have to extract its two native libraries at every start, which fails on the read-only and
 // `noexec` file systems of hardened services.
 import { cpSync, existsSync, mkdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs';
-import { join, relative, resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { Failure, run, runAsScript } from '../lib/commands.mjs';
+import { readManifest } from '../lib/files.mjs';
+import { componentOf, packageComponent } from '../lib/licences.mjs';
 import { createTempDir, ROOT } from '../lib/paths.mjs';
-import { componentOf, NOTICES_FILE, thirdPartyNotices } from './notices.mjs';
-import { withDependencies } from './npm-dependencies.mjs';
+import { cloneUws, git, UnexpectedCommit, UWS_FILES } from '../lib/uws.mjs';
+import { NOTICES_FILE, thirdPartyNotices } from './notices.mjs';
 import { addonPath, HOST, MANIFEST, PACKAGES } from './platforms.mjs';
 
 const USAGE = `usage: npm run pack:server -- [options]
@@ -29,16 +31,6 @@ const OPTIONS = {
   release: { type: 'boolean' },
   help: { type: 'boolean', short: 'h' },
 };
-
-/** Its authors publish uWebSockets.js only on GitHub. Later versions need glibc 2.38, which Debian 12 does not have. */
-const UWS = {
-  repository: 'https://github.com/uNetworking/uWebSockets.js',
-  tag: 'v20.52.0',
-  commit: 'cfc9a40d8132a34881813cec3d5f8e3a185b3ce3',
-};
-const UWS_LIBRARY = `uws_${process.platform}_${process.arch}_${process.versions.modules}.node`;
-const UWS_FILES = ['package.json', 'LICENSE', 'uws.js', 'ESM_wrapper.mjs', UWS_LIBRARY];
-const DOWNLOAD_TIMEOUT_MS = 300_000;
 
 // `exec` lets the server receive the signals of its supervisor. `command -p` works whatever the PATH is.
 const LAUNCHER = `#!/bin/sh
@@ -69,12 +61,13 @@ function addNode(lib) {
 
 function addEraft(lib, isRelease) {
   const { name, version, type, imports, exports, dependencies } = MANIFEST;
-  const packages = withDependencies(Object.keys(dependencies));
+  // These have no dependencies of their own, which test/unit/checks/packages.test.ts ensures.
+  const packages = Object.keys(dependencies).map((each) => `node_modules/${each}`);
   const ownFiles = ['build/ts', 'native/package.json', 'native/index.js', 'native/require-addon.js'];
   cpSync(addonPath(HOST, isRelease), join(lib, 'native', HOST.addon));
-  copyFiles(ROOT, [...ownFiles, ...packages.map(({ dir }) => relative(ROOT, dir))], lib);
+  copyFiles(ROOT, [...ownFiles, ...packages], lib);
   writeFileSync(join(lib, 'package.json'), JSON.stringify({ name, version, type, imports, exports }, null, 2));
-  return packages.map(componentOf);
+  return packages.map((dir) => packageComponent(join(ROOT, dir)));
 }
 
 async function addUws(lib, dir, isRelease) {
@@ -85,7 +78,7 @@ async function addUws(lib, dir, isRelease) {
     throw new Failure(`uWebSockets.js has no ${missing}, which Node ${process.version} needs. ${advice}`);
   }
   copyFiles(dir, UWS_FILES, join(lib, 'node_modules/uWebSockets.js'));
-  const { version } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8'));
+  const { version } = readManifest(dir);
   const component = componentOf({ name: 'uWebSockets.js', version, license: 'Apache-2.0', dir });
   if (isRelease) component.notices.push(...(await uwsLibraryNotices(dir)));
   return [component];
@@ -93,36 +86,29 @@ async function addUws(lib, dir, isRelease) {
 
 /** The binary of uWebSockets.js contains BoringSSL and lsquic, whose licences are only in the submodules of its source. */
 async function uwsLibraryNotices(clone) {
-  await git(clone, 'fetch', '--depth=1', 'origin', readFileSync(join(clone, 'source_commit'), 'utf8').trim());
-  await git(clone, 'checkout', 'FETCH_HEAD');
-  await git(clone, 'submodule', 'update', '--init', '--recursive', '--depth=1');
-  const files = (await git(clone, 'ls-files', '--recurse-submodules')).match(/^.*\/LICENSE(\.\w+)?$/gm);
+  await git(clone, ['fetch', '--depth=1', 'origin', readFileSync(join(clone, 'source_commit'), 'utf8').trim()]);
+  await git(clone, ['checkout', 'FETCH_HEAD']);
+  await git(clone, ['submodule', 'update', '--init', '--recursive', '--depth=1']);
+  const files = (await git(clone, ['ls-files', '--recurse-submodules'])).match(/^.*\/LICENSE(\.\w+)?$/gm);
   return files.map((file) => `${file}:\n\n${readFileSync(join(clone, file), 'utf8')}`);
-}
-
-function git(cwd, ...args) {
-  return run('git', args, { cwd, env: { GIT_TERMINAL_PROMPT: '0' }, timeout: DOWNLOAD_TIMEOUT_MS });
 }
 
 async function downloadUws(isRequired) {
   const dir = createTempDir();
   try {
-    await git(dir, 'clone', '--quiet', '--depth=1', `--branch=${UWS.tag}`, UWS.repository, '.');
+    await cloneUws(dir);
+    return dir;
   } catch (error) {
-    if (isRequired) throw error;
+    if (isRequired || error instanceof UnexpectedCommit) throw error;
     const advice = 'To bundle a copy that you have, pass --uws DIR';
     process.stderr.write(
       `${error.output}eraft: cannot download uWebSockets.js, so the server will use ws. ${advice}\n`,
     );
     return undefined;
   }
-  const commit = (await git(dir, 'rev-parse', 'HEAD')).trim();
-  if (commit === UWS.commit) return dir;
-  const advice = 'Review that commit and pin it in scripts/release/server.mjs, or pass --uws none';
-  throw new Failure(`uWebSockets.js ${UWS.tag} is commit ${commit} instead of ${UWS.commit}. ${advice}`);
 }
 
-/** Returns the directory of the uWebSockets.js to bundle. The copy that the tests use is never chosen by default. */
+/** Returns the directory of the uWebSockets.js to bundle. The third party's copy is never chosen by default. */
 async function findUws({ uws, release }) {
   if (uws === undefined) return downloadUws(release);
   if (release) throw new Failure("a release bundles only the authors' build of uWebSockets.js. Omit --uws");

@@ -6,10 +6,9 @@ import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { build } from '../../scripts/build.mjs';
 import { Failure, forEachConcurrently, run, runAsScript, runPackage } from '../../scripts/lib/commands.mjs';
 import { ADDON, compiledPath, LIBRARY, ROOT, TARGET } from '../../scripts/lib/paths.mjs';
-import { environmentOf, runsInVirtualTime } from '../tiers.mjs';
+import { buildForTests, environmentOf, levelFor, runsInVirtualTime } from '../tiers.mjs';
 import { mutatedSources, readMutants, recordSeed, refreshMutant, saveMutant } from './patches.mjs';
 
 const USAGE = `usage: npm run test:mutants -- [PATTERN...] [options]
@@ -160,7 +159,8 @@ async function killWithSimulator(mutant, cwd, seeds) {
 
 async function runMutants(mutants, { seeds, jobs, record }) {
   delete process.env.ERAFT_SEED; // a mutant must be killed with the default seed
-  await build({ forTests: true });
+  const testFiles = mutants.flatMap(({ tests }) => tests);
+  await buildForTests(levelFor([], testFiles));
   const copies = [];
   let killed = 0;
   const runMutant = async (mutant, worker) => {

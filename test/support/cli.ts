@@ -23,7 +23,7 @@ export interface RunOptions {
  * options.
  */
 export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
-  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_'));
+  const inherited = Object.entries(process.env).filter(([name]) => !/^ERAFT_(?!UWS_MODULE$)/.test(name));
   return { ...Object.fromEntries(inherited), ...extra };
 }
 

@@ -21,7 +21,7 @@ import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../ts/server/limits
 
 /**
  * Every server test runs on both backends: `uws` is uWebSockets.js, and `ws` is `node:http` with the `ws` package.
- * uWebSockets.js is optional for users, but it is a dev dependency, so the tests can rely on it.
+ * uWebSockets.js is optional for users, but the test runner provides it in ERAFT_UWS_MODULE.
  */
 export const HTTP_BACKENDS: readonly BackendKind[] = ['uws', 'ws'];
 

@@ -6,11 +6,12 @@
 //   eraft put [options] KEY VALUE [options]        eraft get [options] KEY [options]
 //
 // A key that starts with a dash must follow `--`. Otherwise a misspelled option would become the key.
-import { Command, type Option } from 'commander';
+
 import { closestMatch } from '../base/closest-match.js';
 import { addClientFlags } from './commands/client-options.js';
 import { EXTRA_OPERAND_ADVICE, rejectForeignCommand } from './equivalents.js';
 import { UsageError } from './exit.js';
+import { Command, type Option } from './libraries/commander.js';
 
 /** Finds a subcommand by its name or alias. As in redis-cli, the case does not matter. */
 function findSubcommand(parent: Command, word = ''): Command | undefined {

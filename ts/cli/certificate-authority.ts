@@ -1,8 +1,7 @@
 // A minimal certificate authority (CA). It uses ECDSA keys on the P-256 curve, which all common TLS clients support.
-import 'reflect-metadata';
 import { createPrivateKey, KeyObject, randomBytes, webcrypto } from 'node:crypto';
 import { isIP } from 'node:net';
-import * as x509 from '@peculiar/x509';
+import * as x509 from './libraries/x509.js';
 
 /** A certificate and its private key, both PEM-encoded. */
 export interface CertAndKey {

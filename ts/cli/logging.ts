@@ -1,9 +1,10 @@
 // The logger of a node. It writes to stderr, as text or as JSON (using pino). Repeated messages are rate-limited,
 // except for debug lines and audit lines, which record security-relevant events.
-import { pino } from 'pino';
+
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { escapeControls } from './io.js';
+import { pino } from './libraries/pino.js';
 import { LEVELS, type Level, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 

@@ -1,6 +1,5 @@
 // Builds the commander program with all commands, flags and help text, and runs it.
 
-import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
 import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
@@ -31,6 +30,7 @@ import { addWatchCommand } from './commands/watch.js';
 import { addWriteCommands } from './commands/writes.js';
 import { type CommandAction, EXIT, exitCodeOf, renderError } from './exit.js';
 import type { Io } from './io.js';
+import { Command, CommanderError } from './libraries/commander.js';
 
 const HELP_FOOTER = `
 Put options before the key or after the value. A key that starts with a dash must follow --.

@@ -1,5 +1,4 @@
-// The entry point of the web console, which every node serves at /. It uses Preact and uPlot, and scripts/build.mjs
-// bundles it.
+// The entry point of the web console, which every node serves at /. It uses Preact and uPlot, and the build bundles it.
 //
 // The console uses only the public HTTP API of its own node. Diagnosis is in ts/doctor, and the server enforces
 // permissions. Never build markup from strings: the content security policy in ts/server/http/console-files.ts forbids

@@ -77,12 +77,9 @@ export const NOT_RUN: readonly SkippedCommand[] = [
     check: (name, nameInPath) => assert.equal(name ?? nameInPath, packageJson.name),
   },
   {
-    pattern: /^npm install (?:github:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
-    reason: 'it needs GitHub or a registry',
-    check(name, versionSpec) {
-      assert.ok(name in packageJson.peerDependencies);
-      if (versionSpec) assert.equal(versionSpec, packageJson.devDependencies[name]);
-    },
+    pattern: /^npm install github:uNetworking\/(uWebSockets\.js)#v([\d.]+)$/,
+    reason: 'it needs GitHub',
+    check: (name, version) => assert.equal(packageJson.peerDependencies[name], `^${version}`),
   },
   {
     pattern: /^systemctl (?:start|stop|restart|enable --now) (\w+)$/,

@@ -1,12 +1,17 @@
 // Installs the packed tarballs into empty projects, and uses them from ESM, CommonJS, TypeScript and bundles.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { cp, mkdir, mkdtemp, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { promisify } from 'node:util';
+import { Redis } from 'ioredis';
+import { cleanEnvironment } from '../../support/cli.js';
+import { freePort } from '../../support/ports.js';
+import { ServerProcess } from '../../support/server-process.js';
 
 const run = promisify(execFile);
 const ROOT = resolve(import.meta.dirname, '../../../..');
@@ -62,6 +67,14 @@ describe('the installed release packages', () => {
     const env = { ...process.env, GITHUB_SERVER_URL: 'https://github.com', GITHUB_REPOSITORY: 'example/eraft' };
     tarballs = (await run(process.execPath, args, { env })).stdout.trim().split('\n');
     projectDir = await createProject('release', tarballs);
+  });
+
+  test('bring no other package than flatbuffers and ws', async () => {
+    const names = await readdir(join(projectDir, 'node_modules'));
+    assert.deepEqual(
+      names.filter((name) => !/^(\.|eraft)/.test(name)),
+      ['flatbuffers', 'ws'],
+    );
   });
 
   test('pass publint and Are The Types Wrong', async () => {
@@ -170,9 +183,50 @@ describe('the installed release packages', () => {
     assert.match(stdout, /pass 1$/m);
   });
 
+  const cli = async (...args: string[]): Promise<string> =>
+    (await run(join(projectDir, 'node_modules/.bin/eraft'), args, { cwd: projectDir, env: cleanEnvironment() })).stdout;
+
   test('include the CLI', async () => {
-    const { stdout } = await run(join(projectDir, 'node_modules/.bin/eraft'), ['--version']);
-    assert.match(stdout, /^\d+\.\d+\.\d+\n$/);
+    assert.match(await cli('--version'), /^\d+\.\d+\.\d+\n$/);
+    await assert.rejects(cli('get', '--no-such-flag'), { code: 2 });
+  });
+
+  test('issue certificates with the bundled X.509 library', async () => {
+    await cli('cert', 'init', '127.0.0.1');
+    const read = async (name: string) => new X509Certificate(await readFile(join(projectDir, 'eraft-certs', name)));
+    assert.ok((await read('node-1.crt')).verify((await read('ca.crt')).publicKey));
+  });
+
+  test('read TOML, log JSON and import from Redis with the bundled libraries', async (t) => {
+    const [port, peerPort, redisPort] = [await freePort(), await freePort(), await freePort()];
+    const config = join(projectDir, 'eraft.toml');
+    await writeFile(config, `redisListen = "127.0.0.1:${redisPort}"\n`);
+    const options = { executable: join(projectDir, 'node_modules/.bin/eraft'), env: { ERAFT_CONFIG: config } };
+    const server = await ServerProcess.launch(options, join(projectDir, 'served'), port, peerPort);
+    t.after(() => server.stop());
+    const redis = new Redis(redisPort, '127.0.0.1');
+    t.after(() => redis.disconnect());
+    await redis.set('a', '1');
+    // The node is both the source and the destination.
+    const flags = ['--endpoints', `127.0.0.1:${port}`, '--timeout', '60000', '--json'];
+    assert.equal(JSON.parse(await cli('import', `redis://127.0.0.1:${redisPort}`, ...flags)).keys, 1);
+  });
+
+  test('have the notices of the bundled libraries and of their dependencies, also in the bundles', async () => {
+    const read = (path: string) => readFile(join(projectDir, 'node_modules/eraft', path), 'utf8');
+    const packagesByBundle = {
+      'cli/libraries/commander.js': ['commander'],
+      'cli/libraries/ioredis.js': ['ioredis', 'denque'],
+      'cli/libraries/pino.js': ['pino', 'sonic-boom'],
+      'cli/libraries/smol-toml.js': ['smol-toml'],
+      'cli/libraries/x509.js': ['@peculiar/x509', 'asn1js', 'reflect-metadata'],
+      'backup/s3-sdk.js': ['@aws-sdk/client-s3', '@smithy/core'],
+      'client/tuple-layer.js': ['fdb-tuple'],
+      'console/console.js': ['preact', 'uplot'],
+    };
+    for (const [bundle, names] of Object.entries(packagesByBundle))
+      for (const text of [await read(`build/ts/${bundle}`), await read('THIRD-PARTY-NOTICES.txt')])
+        for (const name of names) assert.match(text, new RegExp(`^${name} [\\d.]+ \\(`, 'm'));
   });
 });
 

@@ -12,7 +12,7 @@ import { withTempDir } from '../../support/directories.js';
 import { ROOT, readText } from '../../support/sources.js';
 
 const run = promisify(execFile);
-const UWS_COPY = join(ROOT, 'node_modules/uWebSockets.js');
+const UWS_COPY = join(ROOT, 'node_modules/uwebsockets');
 const UWS_REPOSITORY = 'https://github.com/uNetworking/uWebSockets.js';
 
 function packServer(args: readonly string[], env: NodeJS.ProcessEnv = {}) {

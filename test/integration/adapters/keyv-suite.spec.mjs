@@ -1,7 +1,4 @@
 // Keyv's official test suite. It needs vitest, so suites.test.ts runs it in a separate process.
-//
-// The suite depends on sqlite3 but never loads it. `overrides` in package.json substitutes a small package, which
-// avoids a native build.
 import keyvTestSuite, { keyvIteratorTests } from '@keyv/test-suite';
 import { Client } from 'eraft/client';
 import { KeyvEraft } from 'eraft/keyv';

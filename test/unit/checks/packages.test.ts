@@ -1,8 +1,12 @@
-// Checks package.json: its entry points exist, and its dependencies run on every supported Node.js version.
+// Checks the clone's npm packages: the entry points, what an application installs, and the locked dependencies.
 import assert from 'node:assert/strict';
+import { isBuiltin } from 'node:module';
+import { basename } from 'node:path';
 import { test } from 'node:test';
 import { VERSION } from '../../../ts/base/version.js';
-import { readText } from '../../support/sources.js';
+import { importsOf, listFiles, readText } from '../../support/sources.js';
+
+type Versions = Readonly<Record<string, string>>;
 
 interface Manifest {
   readonly version: string;
@@ -10,21 +14,36 @@ interface Manifest {
   readonly bin: Readonly<Record<string, string>>;
   readonly exports: Readonly<Record<string, string | { readonly types: string; readonly default: string }>>;
   readonly imports: Readonly<Record<string, { readonly types: string; readonly default: string }>>;
-  readonly dependencies: Readonly<Record<string, string>>;
-  readonly devDependencies: Readonly<Record<string, string>>;
+  readonly dependencies: Versions;
+  readonly devDependencies: Versions;
+  readonly peerDependencies: Versions;
+  readonly overrides?: Versions;
+  readonly overrideReasons?: Readonly<Record<string, string>>;
 }
 
 interface LockedPackage {
   readonly version?: string;
   readonly engines?: { readonly node?: string };
-  readonly optional?: boolean;
-  readonly optionalDependencies?: Readonly<Record<string, string>>;
+  readonly dev?: boolean;
+  readonly optionalDependencies?: Versions;
+  /** Only for a package that is installed under another name than its own. */
+  readonly name?: string;
+  readonly resolved?: string;
 }
 
-const manifest = JSON.parse(readText('package.json')) as Manifest;
-const lockFile = JSON.parse(readText('package-lock.json')) as {
-  readonly packages: Readonly<Record<string, LockedPackage>>;
-};
+function readLevel(dir: string) {
+  const manifest: Manifest = JSON.parse(readText(`${dir}/package.json`));
+  const locked: Readonly<Record<string, LockedPackage>> = JSON.parse(readText(`${dir}/package-lock.json`)).packages;
+  return { manifest, locked };
+}
+
+/** scripts/lib/packages.mjs describes the levels. */
+const LEVELS = [readLevel('.'), readLevel('tools/quick'), readLevel('tools/slow')] as const;
+const [{ manifest, locked: lockedForProduct }, ...TOOLS] = LEVELS;
+const LOCKED = LEVELS.flatMap(({ locked }) => Object.entries(locked));
+const DIRECT = LEVELS.flatMap((level) =>
+  Object.entries({ ...level.manifest.dependencies, ...level.manifest.devDependencies }),
+);
 
 /** Returns whether `range` includes Node.js 20.19.0. Supports only the simple ranges that occur in `engines` fields. */
 function allowsOldestSupportedNode(range: string): boolean {
@@ -49,34 +68,85 @@ test('the range check accepts exactly the ranges that include Node.js 20.19', ()
 
 test('every dependency runs on the oldest Node.js version that eraft supports', () => {
   assert.equal(manifest.engines.node, '>=20.19');
-  const needNewerNode = Object.entries(lockFile.packages)
-    .filter(([, { engines }]) => engines?.node !== undefined && !allowsOldestSupportedNode(engines.node))
-    .map(([name, { engines }]) => `${name}: ${engines?.node}`);
+  const needNewerNode = LOCKED.filter(
+    ([, { engines }]) => engines?.node !== undefined && !allowsOldestSupportedNode(engines.node),
+  ).map(([name, { engines }]) => `${name}: ${engines?.node}`);
   assert.deepEqual(needNewerNode, []);
 });
 
-test('every dependency is pinned to an exact version', () => {
-  const workspace = JSON.parse(readText('scripts/api/package.json')) as Manifest;
-  const dependencies = [manifest.dependencies, manifest.devDependencies, workspace.devDependencies].flatMap(
-    (versions) => Object.entries(versions),
-  );
+test('every dependency is pinned to an exact version, or is in the repository', () => {
   assert.deepEqual(
     // An exact version may follow an alias prefix, as in `npm:name@1.2.3`.
-    dependencies.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),
+    DIRECT.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$|^file:/.test(version)),
     [],
   );
 });
 
-test('the lock file lists the optional packages of every platform, as npm ci requires', () => {
+test('the lock files list the optional packages of every platform, as npm ci requires', () => {
   const missing: string[] = [];
-  for (const [path, { optionalDependencies }] of Object.entries(lockFile.packages)) {
-    for (const name of Object.keys(optionalDependencies ?? {})) {
-      const isLocked =
-        `node_modules/${name}` in lockFile.packages || `${path}/node_modules/${name}` in lockFile.packages;
-      if (!isLocked) missing.push(`${path}: ${name}`);
+  for (const { locked } of LEVELS) {
+    for (const [path, { optionalDependencies }] of Object.entries(locked)) {
+      for (const name of Object.keys(optionalDependencies ?? {})) {
+        const isLocked = `node_modules/${name}` in locked || `${path}/node_modules/${name}` in locked;
+        if (!isLocked) missing.push(`${path}: ${name}`);
+      }
     }
   }
   assert.deepEqual(missing, []);
+});
+
+test('the lock files name no host except the npm registry', () => {
+  assert.deepEqual(
+    LOCKED.filter(([, { resolved = '' }]) => /:\/\/(?!registry\.npmjs\.org\/)/.test(resolved)),
+    [],
+  );
+});
+
+test('no package is installed under the name of an unrelated one', () => {
+  assert.deepEqual(
+    LOCKED.filter(([path, { name }]) => path !== '' && name !== undefined && !path.includes(basename(name))),
+    [],
+  );
+});
+
+test('every override has a reason', () => {
+  for (const { overrides = {}, overrideReasons = {} } of LEVELS.map((level) => level.manifest))
+    assert.deepEqual(Object.keys(overrideReasons), Object.keys(overrides));
+});
+
+test("no link to a tool replaces another package in the clone's node_modules", () => {
+  const linked = TOOLS.flatMap((level) => Object.keys(level.manifest.devDependencies));
+  assert.deepEqual(
+    linked.filter((name, i) => `node_modules/${name}` in lockedForProduct || linked.indexOf(name) !== i),
+    [],
+  );
+});
+
+test('an application installs only flatbuffers and ws', () => {
+  const installed = Object.keys(lockedForProduct).filter((path) => path !== '' && !lockedForProduct[path]?.dev);
+  assert.deepEqual(installed, ['node_modules/flatbuffers', 'node_modules/ws']);
+});
+
+test('the built product imports only packages that an application has', () => {
+  const available = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies, ...manifest.imports });
+  const missing = listFiles('build/ts', ['.js']).flatMap((path) =>
+    // Only statements, because the bundles mention packages in strings.
+    importsOf(
+      readText(path)
+        .match(/^(import|export) .*['"];$/gm)
+        ?.join('\n') ?? '',
+    )
+      .filter(({ specifier }) => !specifier.startsWith('.') && !isBuiltin(specifier) && !available.includes(specifier))
+      .map(({ specifier }) => `${path} imports ${specifier}`),
+  );
+  assert.deepEqual(missing, [], 'the CLI must import its libraries from ts/cli/libraries');
+});
+
+test('the range of each peer dependency is the major version that the tests use', () => {
+  const tested = Object.fromEntries(DIRECT);
+  // uWebSockets.js is not on npm.
+  for (const [name, range] of Object.entries(manifest.peerDependencies).filter(([name]) => name !== 'uWebSockets.js'))
+    assert.ok(range.startsWith(`^${tested[name]?.split('.')[0]}.`), `${name} ${range}`);
 });
 
 test('every entry point has a source file', () => {

@@ -2,7 +2,6 @@
 
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { Argument, type Command, Option } from 'commander';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
@@ -19,6 +18,7 @@ import { amountFromOption, latencyLimitFromOption, type Thresholds } from '../be
 import { bytes } from '../config/option-types.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
+import { Argument, type Command, Option } from '../libraries/commander.js';
 import {
   addClientFlags,
   type ClientFlags,

@@ -2,7 +2,6 @@
 // parsing of keys and values.
 import { readFileSync } from 'node:fs';
 import { buffer } from 'node:stream/consumers';
-import { type Command, InvalidArgumentError } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
@@ -13,6 +12,7 @@ import type { ClientTlsOptions } from '../../tls/options.js';
 import { invalidValue, UsageError } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import type { Io } from '../io.js';
+import { type Command, InvalidArgumentError } from '../libraries/commander.js';
 import { resolveSecret } from '../secrets.js';
 
 /** The default client addresses of a local cluster started by `eraft cluster`. */

@@ -1,7 +1,6 @@
 // `eraft cluster` runs a local development cluster under one supervisor, as `npm start` does. `eraft cluster set`
 // changes a setting of any running cluster.
 
-import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
@@ -9,6 +8,7 @@ import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/sp
 import { bytes, choice, integer, type OptionType, readLease } from '../config/option-types.js';
 import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
+import { Argument, type Command } from '../libraries/commander.js';
 import { runClusterChange } from '../progress.js';
 import {
   addClientFlags,

@@ -2,9 +2,10 @@
 //
 // Each script has the same table, from a context such as `eraft cluster set` or `eraft get --consistency` to the words
 // that may follow. It finds the context by following the words of the command line that lead to another entry.
-import { Argument, type Command, type Option } from 'commander';
+
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
+import { Argument, type Command, type Option } from '../libraries/commander.js';
 
 interface Completion {
   readonly context: string;

@@ -1,10 +1,11 @@
 // `eraft get`, `scan` and `count`.
-import { type Command, Option } from 'commander';
+
 import { toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, ReadOptions, ScanOptions } from '../../client/key-value.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
 import { asUsageError, type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write, writeResultLine } from '../io.js';
+import { type Command, Option } from '../libraries/commander.js';
 import {
   addClientFlags,
   addRangeFlags,

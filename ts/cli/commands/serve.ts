@@ -1,10 +1,11 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
-import { type Command, Option as Flag } from 'commander';
+
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
 import { flagName, OPTION_SECTIONS, type ServeOption } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
+import { type Command, Option as Flag } from '../libraries/commander.js';
 
 interface ServeFlags extends Readonly<Record<string, unknown>> {
   readonly config?: string;

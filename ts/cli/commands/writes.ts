@@ -1,9 +1,10 @@
 // The write commands: `eraft put`, `append`, `increment` and `cas`.
-import { type Command, Option } from 'commander';
+
 import { formatCount } from '../../base/format.js';
 import type { KeyCondition, TtlOptions } from '../../client/key-value.js';
 import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
+import { type Command, Option } from '../libraries/commander.js';
 import {
   addClientFlags,
   type ClientFlags,

@@ -1,12 +1,12 @@
 // Merges flags, environment variables, the configuration file and defaults, in that order of precedence, and records
 // the source of each value.
 import { readFileSync } from 'node:fs';
-import { parse as parseToml, TomlError } from 'smol-toml';
 import { closestMatch } from '../../base/closest-match.js';
 import { formatBytes } from '../../base/format.js';
 import { fitToMemory, memoryLimitBytes } from '../../base/process-limits.js';
 import { UsageError } from '../exit.js';
 import { formatTable } from '../io.js';
+import { parse as parseToml, TomlError } from '../libraries/smol-toml.js';
 import { type OptionValue, secret } from './option-types.js';
 import { environmentVariableName, flagName, OPTIONS, type ServeOption } from './options.js';
 
@@ -160,6 +160,7 @@ const NON_SERVE_VARIABLES = [
   'ERAFT_TOKEN',
   'ERAFT_TOKEN_FILE',
   'ERAFT_SOURCE_PASSWORD',
+  'ERAFT_UWS_MODULE',
   'ERAFT_SEED',
   'ERAFT_SOAK',
 ];

@@ -1,12 +1,12 @@
 // Reads the keys of one Redis database with SCAN. A position is a SCAN cursor, which is valid only until Redis
 // restarts, because each process seeds its hash tables differently.
 import { isIP } from 'node:net';
-import { Redis } from 'ioredis';
 import { MiB } from '../../base/limits.js';
 import { type CollectionSource, elementBytes } from '../../client/collections/elements.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { type CollectionType, isCollectionType } from '../../proto/collection-type.js';
 import { UsageError } from '../exit.js';
+import { Redis } from '../libraries/ioredis.js';
 import { type CollectionPart, concatenate, findElementProblem, readParts } from './collection-parts.js';
 import { findSizeProblem } from './json-lines.js';
 import type { Batch, ImportSource, OnUnsupported, Selection } from './source.js';

@@ -1,6 +1,7 @@
 // Loads uWebSockets.js, and declares the parts of its API that backends/uws.ts uses. The package is optional (see
 // `peerDependencies` in package.json), so programs that use eraft must compile without its type definitions.
 import { readFile } from 'node:fs/promises';
+import { pathToFileURL } from 'node:url';
 import { summarizeLoadError } from '../../base/load-errors.js';
 import { HEADER_BYTES_MAX } from '../limits.js';
 
@@ -122,7 +123,11 @@ export function unsupportedRuntimeReason(versions: object, memoryMap: string): s
     : undefined;
 }
 
-/** @throws UwsUnusableError if the package is not installed, or has no binary for this runtime and platform. */
+/**
+ * Loads the file that the environment variable ERAFT_UWS_MODULE names, or else the package.
+ *
+ * @throws UwsUnusableError if the library is not installed, or has no binary for this runtime and platform.
+ */
 export async function loadUws(): Promise<Uws> {
   // Deno would ask the user for permission to read the file.
   const memoryMap = 'deno' in process.versions ? '' : await readFile('/proc/self/maps', 'latin1').catch(() => '');
@@ -130,12 +135,15 @@ export async function loadUws(): Promise<Uws> {
   if (reason !== undefined) throw new UwsUnusableError(reason);
   // The library reads this limit once, when it loads. Its default of 4 KiB would reject URLs with long keys.
   process.env.UWS_HTTP_MAX_HEADERS_SIZE ??= String(HEADER_BYTES_MAX);
+  const path = process.env.ERAFT_UWS_MODULE;
+  const specifier = path ? pathToFileURL(path).href : PACKAGE_NAME;
   try {
-    const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ PACKAGE_NAME);
+    const module = await import(/* webpackIgnore: true */ /* @vite-ignore */ specifier);
     return module.default ?? module;
   } catch (cause) {
-    if ((cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND')
+    if (!path && (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND')
       throw new UwsUnusableError('the optional package uWebSockets.js is not installed');
-    throw new UwsUnusableError(`the installed uWebSockets.js failed to load: ${summarizeLoadError(cause)}`, { cause });
+    const library = path || 'the installed uWebSockets.js';
+    throw new UwsUnusableError(`${library} failed to load: ${summarizeLoadError(cause)}`, { cause });
   }
 }

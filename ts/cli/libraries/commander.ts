@@ -1,0 +1,2 @@
+// The build replaces this file's output with a bundle of the library; see scripts/lib/bundles.mjs.
+export { Argument, Command, CommanderError, InvalidArgumentError, Option } from 'commander';

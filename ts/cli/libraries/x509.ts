@@ -1,0 +1,4 @@
+// The build replaces this file's output with a bundle of the library; see scripts/lib/bundles.mjs.
+import 'reflect-metadata';
+
+export * from '@peculiar/x509';
