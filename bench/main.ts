@@ -4,6 +4,7 @@ import { CommanderError } from 'commander';
 import { type Build, buildOf, workingTreeBuild } from './lib/builds.js';
 import { BenchError, UsageError } from './lib/errors.js';
 import { describeMachine, renderMachine } from './lib/machine.js';
+import { shareUws } from './lib/uws.js';
 import { Workspace } from './lib/workspace.js';
 import { compareBuilds, comparisonTable, isDecided, type Verdict } from './runner/comparison.js';
 import { parseOptions, type RunOptions, select } from './runner/options.js';
@@ -76,6 +77,8 @@ async function measure(name: string, scenario: Scenario, options: RunOptions): P
     against === undefined
       ? planRun(scenario, options, current)
       : await planComparison(scenario, options, async () => [await buildOf(against, workspace, log), current]);
+  const builds = plan.subjects.map(({ build }) => build);
+  shareUws(builds, log);
   const machine = describeMachine(workspace.dir);
   const conditions = { versions: {}, seconds, warmup, serveFlags, options: scenarioOptions };
   const rows = await runRounds(plan, { ...conditions, workspace, log });
@@ -100,9 +103,10 @@ async function run(name: string, argv: readonly string[]): Promise<number> {
   const options = parseOptions(name, scenario, argv);
   if (process.platform !== 'linux') throw new BenchError('the benchmarks require Linux because they read /proc');
   const results = await measure(name, scenario, options);
-  const { rows, comparison, machine } = results;
+  const { rows, comparison, machine, versions } = results;
   if (options.json !== undefined) writeResults(options.json, results);
   print(`\n${renderMachine(machine)}`);
+  for (const [software, version] of Object.entries(versions)) print(`${software} ${version}`);
   if (comparison !== undefined) {
     const [older, newer] = rows as [Row, Row];
     print(`\n${renderTable(comparisonTable(comparison, older.build, newer.build))}`);

@@ -27,10 +27,10 @@ const published = (scenario: string): Results => readResults(publishedPath(scena
 
 function describeConditions({ scenario, date, rows: [row], seconds, versions, options }: Results): string {
   const rounds = row?.rounds.length === 1 ? 'one round' : `medians of ${row?.rounds.length} rounds`;
-  const competitors = Object.entries(versions).map(([name, version]) => `, ${name} ${version}`);
+  const software = Object.entries(versions).map(([name, version]) => `, ${name} ${version}`);
   const length = seconds > 0 ? ` of ${seconds} s` : '';
   const flags = Object.entries(options).map(([name, value]) => ` ${flagOf(name)} ${AMOUNT.format(value)}`);
-  return `*Scenario \`${scenario}${flags.join('')}\`, ${date.slice(0, 10)}, commit ${row?.build}${competitors.join('')}; ${rounds}${length}.*`;
+  return `*Scenario \`${scenario}${flags.join('')}\`, ${date.slice(0, 10)}, commit ${row?.build}${software.join('')}; ${rounds}${length}.*`;
 }
 
 function describeMachine({ machine: { cores, cpu, memoryBytes, fileSystem, fdatasyncMs, node } }: Results): string {

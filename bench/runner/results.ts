@@ -11,7 +11,7 @@ export interface Results {
   /** The start of the run, in ISO 8601. */
   readonly date: string;
   readonly machine: Machine;
-  /** The versions of the competitors, by name. */
+  /** The versions of the competitors and of uWebSockets.js, by name. */
   readonly versions: Readonly<Record<string, string>>;
   readonly seconds: number;
   readonly warmup: number;

@@ -36,7 +36,7 @@ export interface Context<OptionName extends string = never> {
   readonly warmup: number;
   /** Further flags for every `eraft serve`. */
   readonly serveFlags: readonly string[];
-  /** A competitor adds its version here. */
+  /** A competitor adds its version here, and eraft that of uWebSockets.js. */
   readonly versions: Record<string, string>;
   log(text: string): void;
 }

@@ -9,6 +9,7 @@ import { cliOf, importClient } from '../lib/builds.js';
 import { BenchError } from '../lib/errors.js';
 import type { ManagedProcess } from '../lib/processes.js';
 import type { Roles } from '../lib/usage.js';
+import { uwsVersion } from '../lib/uws.js';
 import { cleanEnvironment } from '../lib/worker.js';
 import type { Context } from '../runner/scenario.js';
 
@@ -38,7 +39,7 @@ interface StartOptions {
   readonly isReplacement?: boolean;
 }
 
-type ClusterContext = Pick<Context, 'workspace' | 'build' | 'serveFlags'>;
+type ClusterContext = Pick<Context, 'workspace' | 'build' | 'serveFlags' | 'versions'>;
 
 /** Nodes are numbered from 1. They run until the workspace is closed. */
 export class EraftCluster {
@@ -64,6 +65,7 @@ export class EraftCluster {
     const cluster = new EraftCluster(context, options, addresses);
     await Promise.all(cluster.nodes.map((node) => cluster.startNode(node)));
     await cluster.leader();
+    if ((await cluster.status())?.nodes[0]?.httpBackend?.kind === 'uws') Object.assign(context.versions, uwsVersion());
     return cluster;
   }
 

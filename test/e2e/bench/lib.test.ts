@@ -12,6 +12,7 @@ import { findCgroup, limitProcesses } from '../../../bench/lib/cgroup.js';
 import { BenchError, UsageError } from '../../../bench/lib/errors.js';
 import { fileSystemFromMountInfo } from '../../../bench/lib/machine.js';
 import { trackThreads } from '../../../bench/lib/usage.js';
+import { shareUws, uwsVersion } from '../../../bench/lib/uws.js';
 import { startWorker } from '../../../bench/lib/worker.js';
 import { Workspace } from '../../../bench/lib/workspace.js';
 import { canSetLimits } from './limits.js';
@@ -89,6 +90,21 @@ test('each commit is built once by its own script, and a later build does not ch
   assert.deepEqual(contents, ['aa', 'bb', 'aa']);
   assert.equal(readFileSync(process.env.BUILD_LOG, 'utf8'), 'ab');
   for (const revision of ['no-such-branch', '--all', repository]) await assert.rejects(build(revision), UsageError);
+});
+
+test('all builds load the uWebSockets.js that one of them has installed, and its real name is reported', (t) => {
+  const workspace = withEmptyCache(t);
+  const older = { name: 'older', root: workspace.child().dir };
+  const newer = { name: 'newer', root: workspace.child().dir };
+  const installed = join(older.root, 'node_modules/uWebSockets.js');
+  mkdirSync(installed, { recursive: true });
+  writeFileSync(join(installed, 'uws.js'), '');
+  writeFileSync(join(installed, 'package.json'), '{ "name": "copy", "version": "1.2.3" }');
+  process.env.ERAFT_UWS_MODULE = '/chosen/uws.js';
+  shareUws([newer], () => undefined);
+  assert.equal(process.env.ERAFT_UWS_MODULE, '/chosen/uws.js');
+  shareUws([newer, older], () => undefined);
+  assert.deepEqual(uwsVersion(), { copy: '1.2.3' });
 });
 
 test('closing a workspace ends its processes and deletes its directory, and leaves its parent alone', async () => {

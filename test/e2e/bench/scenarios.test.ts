@@ -29,7 +29,7 @@ for (const name of listFiles('bench/scenarios', ['.ts']).map((path) => basename(
     const competitors = WITH_COMPETITORS.includes(name) ? [] : ['--no-competitors'];
     const { code, output, results } = await runBench(name, '--smoke', ...competitors, ...(SELECTIONS[name] ?? []));
     assert.equal(code, 0, output);
-    const scenario: Scenario = (await import(`../../bench/scenarios/${name}.js`)).default;
+    const scenario: Scenario = (await import(`../../../bench/scenarios/${name}.js`)).default;
     const samples = results?.rows.flatMap(({ rounds }) => rounds) ?? [];
     assert.notEqual(samples.length, 0);
     for (const { figures, threads = {}, details = {} } of samples) {
