@@ -33,3 +33,18 @@ jobs:
       - run: npm run test:nightly
         env:
           ERAFT_SEED: ${{ inputs.seed }}
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: "20"
+      # This includes the development dependencies, because the build bundles some of them into the product.
+      - name: npm audit
+        run: git ls-files '*package-lock.json' | xargs dirname | xargs -t -I{} npm audit --package-lock-only --prefix {}
+      - name: cargo audit
+        if: ${{ !cancelled() }}
+        run: cargo install --locked cargo-audit && cargo audit
