@@ -130,8 +130,8 @@ function readAll(driver: StorageDriver): Uint8Array {
   new DataView(request.buffer).setUint32(0, body.length, true);
   request.set(body, BATCH_HEADER_BYTES);
   const out = new Uint8Array(RESPONSE_BYTES);
-  const bytes = driver.storage.stateMachine.read(GROUP, request, 0, request.length, out, 0);
-  if (bytes <= 0) throw new BenchError(`the cached read missed (returned ${bytes})`);
+  const { kind } = driver.storage.stateMachine.read(GROUP, request, 0, request.length, out, 0);
+  if (kind === 'tooSmall') throw new BenchError('the cached read does not fit into the response buffer');
   return out.slice(BATCH_HEADER_BYTES, BATCH_HEADER_BYTES + new DataView(out.buffer).getUint32(0, true));
 }
 

@@ -36,7 +36,7 @@ export class StorageDriver {
   static async open(dir: string): Promise<StorageDriver> {
     let driver: StorageDriver | undefined;
     const onProgress = (): void => driver?.notifyProgress();
-    driver = new StorageDriver(await openStorage({ dir, nodeId: 1, bootstrapId: '', onProgress }));
+    driver = new StorageDriver(await openStorage({ dir, nodeId: 1,  onProgress }));
     return driver;
   }
 
@@ -56,9 +56,7 @@ export class StorageDriver {
     for (const batch of batches) {
       view.setUint32(offset, batch.length, true);
       buffer.set(batch, offset + BATCH_HEADER_BYTES);
-      const commands = log.verifyBatch(batch, 0, batch.length);
-      if (commands <= 0) throw new BenchError(`the command batch failed verification with code ${commands}`);
-      count += commands;
+      count += log.verifyBatch(batch, 0, batch.length);
       offset += BATCH_HEADER_BYTES + padded(batch.length);
     }
     this.lastIndex += 1;
@@ -89,9 +87,9 @@ export class StorageDriver {
 
   /** Returns the pending command results. The buffer is reused, so it is valid only until the next call. */
   takeResults(): Uint8Array {
-    const bytes = this.storage.stateMachine.takeResults(this.#results, 0);
-    if (bytes < 0) throw new BenchError(`the results (${-bytes} bytes) do not fit into the result buffer`);
-    return this.#results.subarray(0, bytes);
+    const output = this.storage.stateMachine.takeResults(this.#results, 0);
+    if (output.kind === 'tooSmall') throw new BenchError(`the results (${output.bytesNeeded} bytes) do not fit into the result buffer`);
+    return this.#results.subarray(0, output.bytes);
   }
 
   async write(batches: readonly Uint8Array[]): Promise<void> {

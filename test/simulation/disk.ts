@@ -91,7 +91,7 @@ export abstract class SimulatedDisk {
   /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
   limitCapacity(bytes: number): void {
     this.isCapacityLimited = bytes >= 0;
-    setMemoryDiskCapacity(this.memoryName, bytes);
+    setMemoryDiskCapacity(this.memoryName, this.isCapacityLimited ? bytes : undefined);
   }
 
   /** Makes the next `writes` writes and the next `flushes` flushes of RocksDB fail. */
@@ -153,7 +153,7 @@ export abstract class SimulatedDisk {
    * Flips bits in the log while the node is down. Returns their location, or '' if the log has no acknowledged data.
    */
   injectBitRot(seed: number): string {
-    this.bitRot = corruptMemoryDisk(this.memoryName, seed);
+    this.bitRot = corruptMemoryDisk(this.memoryName, seed) ?? '';
     return this.bitRot;
   }
 

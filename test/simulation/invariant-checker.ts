@@ -202,7 +202,7 @@ export class InvariantChecker implements ReplicaObserver {
    * failure, and brings the model of the disk (DiskImage) up to date with completed writes.
    */
   #deepCheckNode(node: SimulatedNode): void {
-    if (node.failure !== null || node.storage === null || node.storage.poll().failureCode !== 0) return;
+    if (node.failure !== null || node.storage === null || node.storage.poll().hasFailed) return;
     for (const replica of node.tracker.all) {
       if (replica.isRemoved) continue;
       this.#groups.get(replica.group)?.deepCheck(replica);

@@ -1,7 +1,6 @@
 // The workload of runs with read leases. It reads the main workload's keys on random nodes as an embedding application
 // does: directly from the storage engine, or with a frame. All reads join the main history. It also changes the setting.
 import { Prng } from '../../ts/simulation/prng.js';
-import { CACHED_READ } from '../../ts/storage/index.js';
 import { decodeResponse, readFrame } from '../support/simulated/frames.js';
 import { withGroup } from '../support/simulated/shards.js';
 import type { SimulationContext } from './faults/context.js';
@@ -98,9 +97,9 @@ export class LeaseWorkload {
 export function readLeased({ storage }: SimulatedNode, group: number, key: string): Output | undefined {
   if (storage === null || storage.failure() !== undefined) return undefined;
   const out = Buffer.allocUnsafe(VALUE_BYTES_MAX);
-  const length = storage.stateMachine.getLeased(group, Buffer.from(key), out);
-  if (length === CACHED_READ.absent) return outputOf(undefined);
-  return length < 0 ? undefined : outputOf(out.toString('utf8', 0, length));
+  const lookup = storage.stateMachine.getLeased(group, Buffer.from(key), out);
+  if (lookup.kind === 'absent') return outputOf(undefined);
+  return lookup.kind === 'written' ? outputOf(out.toString('utf8', 0, lookup.bytes)) : undefined;
 }
 
 function outputOf(value: string | undefined): Output {

@@ -41,7 +41,7 @@ export class ObservedLeases implements LeaseStore {
     return this.#inner.isUsable(group);
   }
 
-  checkRead(group: number, batch: Uint8Array): number {
+  checkRead(group: number, batch: Uint8Array): ReturnType<LeaseStore['checkRead']> {
     this.#observer.updateClock();
     return this.#inner.checkRead(group, batch);
   }

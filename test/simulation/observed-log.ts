@@ -93,7 +93,7 @@ export class ObservedLog implements LogStore {
     return walSequence;
   }
 
-  readTail(...args: Parameters<LogStore['readTail']>): number {
+  readTail(...args: Parameters<LogStore['readTail']>): ReturnType<LogStore['readTail']> {
     return this.#inner.readTail(...args);
   }
 

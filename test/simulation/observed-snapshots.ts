@@ -64,7 +64,7 @@ export class ObservedSnapshots implements SnapshotStore {
     if (!this.crashed) this.#inner.stopDigest(group);
   }
 
-  openStream(group: number, snapshotId: number, tag: number, content: Uint8Array): void {
+  openStream(group: number, snapshotId: number | undefined, tag: number, content: Uint8Array): void {
     this.#inner.openStream(group, snapshotId, tag, content);
     this.#observer.onWorkQueued();
   }

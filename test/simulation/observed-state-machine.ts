@@ -1,4 +1,4 @@
-import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
+import type { GroupRange, Lookup, Output, StateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /**
@@ -16,7 +16,7 @@ export class ObservedStateMachine implements StateMachine {
     this.#observer = observer;
   }
 
-  clusterId(group: number): string {
+  clusterId(group: number): string | undefined {
     return this.#inner.clusterId(group);
   }
 
@@ -43,14 +43,14 @@ export class ObservedStateMachine implements StateMachine {
     return done;
   }
 
-  takeResults(out: Uint8Array, outStart: number): number {
+  takeResults(out: Uint8Array, outStart: number): Output {
     return this.#inner.takeResults(out, outStart);
   }
 
-  read(...args: Parameters<StateMachine['read']>): number {
-    const bytes = this.#inner.read(...args);
-    this.#observer.onWorkQueued();
-    return bytes;
+  read(...args: Parameters<StateMachine['read']>): Output {
+  const output = this.#inner.read(...args);
+  this.#observer.onWorkQueued();
+  return output;
   }
 
   scan(group: number, tag: number, request: Uint8Array, start: number, end: number): void {
@@ -110,11 +110,11 @@ export class ObservedStateMachine implements StateMachine {
     this.#inner.closeReadSnapshot(readSnapshot);
   }
 
-  getCached(group: number, key: Uint8Array, out: Uint8Array): number {
+  getCached(group: number, key: Uint8Array, out: Uint8Array): Lookup {
     return this.#inner.getCached(group, key, out);
   }
 
-  getLeased(group: number, key: Uint8Array, out: Uint8Array): number {
+  getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup {
     this.#observer.updateClock();
     return this.#inner.getLeased(group, key, out);
   }

@@ -8,8 +8,7 @@ import type {
   DurableLog,
   GroupRecovery,
   IncarnationStore,
-  LogStore,
-  ReplicaTombstone,
+  LogStore, Output, ReplicaTombstone,
   SplitChild,
   StateMachine,
   Storage,
@@ -97,10 +96,10 @@ export class ObservedStorage implements Storage {
     return this.#inner.failure();
   }
 
-  takeResponses(out: Uint8Array, outStart: number): number {
-    const bytes = this.#inner.takeResponses(out, outStart);
-    if (bytes > 0) this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, bytes));
-    return bytes;
+  takeResponses(out: Uint8Array, outStart: number): Output {
+  const output = this.#inner.takeResponses(out, outStart);
+  if (output.kind === 'written') this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, output.bytes));
+  return output;
   }
 
   /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
@@ -159,8 +158,4 @@ export class ObservedStorage implements Storage {
     this.#inner.failOperation(n, fault);
   }
 
-  setCapacity(bytes: number): void {
-    this.#inner.setCapacity(bytes);
-    this.#observer.onWorkQueued();
-  }
 }

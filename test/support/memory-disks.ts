@@ -25,10 +25,10 @@ export function readMemoryDiskMembership(name: string): Uint8Array {
 }
 
 /**
- * Limits the WAL to `bytes`, and separately RocksDB's table files to `bytes`; -1 removes the limit. Writes beyond the
+ * Limits the WAL to `bytes`, and separately RocksDB's table files to `bytes`, or removes the limit. Writes beyond the
  * limit fail as on a full disk, but RocksDB's own background flushes still succeed. The limit persists across crashes.
  */
-export function setMemoryDiskCapacity(name: string, bytes: number): void {
+export function setMemoryDiskCapacity(name: string, bytes: number | undefined): void {
   callNative(() => loadAddon().Engine.setMemoryDiskCapacity(name, bytes));
 }
 
@@ -52,10 +52,9 @@ export function setMemoryDiskSessionLimit(name: string, sessions: number): void 
 /**
  * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame (a checksummed write), which
  * `seed` selects. A frame is eligible only if later WAL data proves that it was durable; otherwise recovery could
- * mistake the damage for a torn write. Returns a one-line description of the damage, or '' if no frame is eligible.
+ * mistake the damage for a torn write. Returns a one-line description of the damage, or undefined if no frame is eligible.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */
-export function corruptMemoryDisk(name: string, seed: number): string {
-  return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed));
+export function corruptMemoryDisk(name: string, seed: number): string | undefined { return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed)) ?? undefined;
 }

@@ -20,8 +20,7 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
   BATCH_HEADER_BYTES,
-  openStorage,
-  RECORD_HEADER_BYTES,
+  type Lookup, openStorage, RECORD_HEADER_BYTES,
   RECORD_KINDS,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,
@@ -68,6 +67,12 @@ function encodeBatch(commands: CommandBuffer): Uint8Array {
   commands.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, commands.headerCount);
   commands.copyData(frame, writeFrameDataOffset(commands.headerCount), 0, commands.dataBytes);
   return frame.subarray(FRAME_HEADER_BYTES);
+}
+
+/** Asserts that a call has written its output, and returns the size. */
+export function bytesWritten(output: Lookup): number {
+  assert.ok(output.kind === 'written', output.kind);
+  return output.bytes;
 }
 
 const paddedTo8 = (bytes: number): number => Math.ceil(bytes / 8) * 8;
@@ -125,7 +130,6 @@ export class StorageDriver {
     let driver: StorageDriver | undefined;
     const storage = await openStorage({
       nodeId: 1,
-      bootstrapId: '',
       ...SMALL_STORAGE_OPTIONS,
       ...options,
       onProgress: () => driver?.onProgress(),
@@ -169,9 +173,7 @@ export class StorageDriver {
     for (const batch of batches) {
       record.set(encodeFramedBatch(/* tag */ 0, batch), offset);
       offset += BATCH_HEADER_BYTES + paddedTo8(batch.length);
-      const commandCount = this.storage.log.verifyBatch(batch, 0, batch.length);
-      assert.ok(commandCount > 0, `verifyBatch rejected the batch with code ${commandCount}`);
-      totalCommands += commandCount;
+      totalCommands += this.storage.log.verifyBatch(batch, 0, batch.length);
     }
     this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
@@ -235,16 +237,15 @@ export class StorageDriver {
   /** Reads `key` from memory only. Returns undefined if the key does not exist, and null on a cache miss. */
   getCached(key: string): string | undefined | null {
     const out = new Uint8Array(1 * MiB);
-    const bytes = this.storage.stateMachine.getCached(GROUP, Buffer.from(key), out);
-    if (bytes === -1) return undefined;
-    return bytes === -2 ? null : Buffer.from(out.subarray(0, bytes)).toString();
+    const lookup = this.storage.stateMachine.getCached(GROUP, Buffer.from(key), out);
+    if (lookup.kind === 'absent') return undefined;
+    return lookup.kind === 'miss' ? null : Buffer.from(out.subarray(0, bytesWritten(lookup))).toString();
   }
 
   /** Takes the queued results of executed entries. `RESULT_RECORD_HEADER_BYTES` documents the layout. */
   takeResults(): EntryResult[] {
     const out = new Uint8Array(4 * MiB);
-    const bytes = this.storage.stateMachine.takeResults(out, 0);
-    assert.ok(bytes >= 0);
+    const bytes = bytesWritten(this.storage.stateMachine.takeResults(out, 0));
     const view = new DataView(out.buffer);
     const entryResults: EntryResult[] = [];
     for (let offset = 0; offset < bytes; ) {
@@ -266,8 +267,7 @@ export class StorageDriver {
   /** Takes the queued responses. `RESPONSE_HEADER_BYTES` documents the layout. */
   takeResponses(): StorageResponse[] {
     const out = new Uint8Array(8 * MiB);
-    const bytes = this.storage.takeResponses(out, 0);
-    assert.ok(bytes >= 0);
+    const bytes = bytesWritten(this.storage.takeResponses(out, 0));
     const view = new DataView(out.buffer);
     const responses: StorageResponse[] = [];
     for (let offset = 0; offset < bytes; ) {

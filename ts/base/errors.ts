@@ -155,7 +155,7 @@ export const ERRORS = {
   ERAFT_DATA_MISMATCH: { wire: 42, retryable: false, outcome: 'none' },
   /** The data on disk is corrupt. The message names the file and the position. */
   ERAFT_DATA_DAMAGED: { wire: 43, retryable: false, outcome: 'none' },
-  /** The data was written by a newer version of eraft. */
+  /** The data has a format that this version of eraft does not read. Use the version that wrote it. */
   ERAFT_DATA_VERSION: { wire: 44, retryable: false, outcome: 'none' },
   /** The data directory contains no store, although one is required, for example by `mustExist`. */
   ERAFT_DATA_MISSING: { wire: 51, retryable: false, outcome: 'none' },

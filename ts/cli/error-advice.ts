@@ -48,7 +48,7 @@ export const ADVICE: Readonly<Record<ErrorCode, string>> = {
   ERAFT_DATA_LOCKED: 'stop the process named in the error message, or use another data directory',
   ERAFT_DATA_MISMATCH: 'correct the options, or use the data directory that matches them, or use an empty directory',
   ERAFT_DATA_DAMAGED: 'make a copy of the data directory, check the disk, then restore the data from a backup',
-  ERAFT_DATA_VERSION: 'use the eraft version that wrote the data, or a newer one',
+  ERAFT_DATA_VERSION: 'use the eraft version that wrote the data',
   ERAFT_DATA_MISSING: 'check the path, and check that its file system is mounted',
   ERAFT_IO: 'fix the I/O problem described in the error message',
   ERAFT_PORT_IN_USE: 'stop the process that uses the port, or choose another port',

@@ -177,9 +177,8 @@ function singleNodeConf(
 
 /** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  // Node id 0 and an empty `bootstrapId` (which identifies the cluster) accept the stored ids. `trackIncarnations`
-  // records this start, as a normal start does; peers use those records to detect an outdated copy of the directory.
-  const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
+  // `trackIncarnations` records this start, as a normal start does.
+  const options = { dir, mustExist: true, trackIncarnations: true, repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });
   } catch (error) {

@@ -90,7 +90,7 @@ export async function inspectSurvivor(
   problems.push(...shardProblems);
   problems.push(...checkQuorumIsLost(peers, role === 'voter'));
   const committedIndex = Math.max(metaGroupState.commit, metaGroupState.appliedIndex);
-  const clusterId = stateMachine.clusterId(metaGroupState.group);
+  const clusterId = stateMachine.clusterId(metaGroupState.group) ?? '';
   return { id, clusterId, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, peers, problems };
 }
 

@@ -177,8 +177,7 @@ async function openWithStoredIdentity(options: Omit<DataDirOptions, 'join'>, mis
  * custom state machine), which is encoded in the bootstrap id, must match.
  */
 async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
-  // A node id of zero and an empty bootstrap id accept the stored values.
-  const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
+  const storage = await open({ mustExist: true });
   const [actualKind, expectedKind] = [clusterKindOf(storage.identity.bootstrapId), clusterKindOf(bootstrapId)];
   if (actualKind === expectedKind) return storage;
   await storage.close();

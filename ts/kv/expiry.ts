@@ -233,8 +233,8 @@ export class KeyExpiry {
     const { groupId } = this.#replica;
     // `tag` identifies this callback to the storage engine. The response is a command batch that deletes expired keys,
     // or is empty if none was found. A non-zero status is an error.
-    const tag = tags.register((status, bytes, start, end) => {
-      if (status !== 0) this.#endPass(RETRY_DELAY_MS);
+    const tag = tags.register((error, bytes, start, end) => {
+      if (error !== undefined) this.#endPass(RETRY_DELAY_MS);
       else if (this.#isPassDone()) this.#endPass(PASS_DELAY_MS);
       else if (end === start) this.#writeLogTime();
       else this.#writeDeletions(bytes.subarray(start, end));

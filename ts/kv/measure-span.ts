@@ -33,8 +33,8 @@ export function measureSpan(
 ): Promise<MeasuredSpan | undefined> {
   return new Promise((resolve, reject) => {
     // The tag is a request id: the storage engine's asynchronous response is passed to this callback.
-    const tag = tags.register((status, buffer, start, end) => {
-      if (status !== 0)
+    const tag = tags.register((error, buffer, start, end) => {
+      if (error !== undefined)
         return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
       if (end === start) return resolve(undefined);
       const result = Buffer.from(buffer.subarray(start, end));

@@ -86,9 +86,9 @@ export class PageReclaimer {
     const { replica, cursor } = sweep;
     if (cursor.length === 0) this.#sweptIndexes.set(replica, replica.appliedIndex);
     const startedAt = clock.now();
-    const tag = tags.register((status, bytes, start, end) => {
+    const tag = tags.register((error, bytes, start, end) => {
       if (this.#current !== sweep) return;
-      if (status !== 0) this.#retryLater(sweep);
+      if (error !== undefined) this.#retryLater(sweep);
       else this.#deletePages(sweep, Buffer.from(bytes.subarray(start, end)), clock.now() - startedAt);
     });
     try {

@@ -27,7 +27,7 @@ import type { EventEmitter } from 'node:events';
 import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
-import { ERRORS, EraftError } from '../base/errors.js';
+import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { emitSafely } from '../base/user-callbacks.js';
 import type { ClusterView, NodeCommands, TurnRequests } from '../multiraft/cluster-view.js';
@@ -374,9 +374,7 @@ export class KvService implements MultiRaftService {
     // proposed, and so are not in doubt.
     for (const shard of this.#shards.values()) shard.failAll(makeError);
     this.#router.failAll(makeError);
-    const { code, message } = makeError(/* inDoubt */ false);
-    // `tags` holds the callbacks that still wait for the storage engine. They receive the error's numeric code.
-    this.#deps.tags.failAll(ERRORS[code].wire, message);
+    this.#deps.tags.failAll(makeError(/* inDoubt */ false));
   }
 
   // ---- Cluster state and status

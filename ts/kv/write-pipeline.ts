@@ -1,5 +1,5 @@
 import type { Clock } from '../base/clock.js';
-import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { EraftError } from '../base/errors.js';
 import { isOutOfDescriptors } from '../base/process-limits.js';
 import { isUnhealthy } from '../multiraft/disk-health.js';
 import type { PendingRecord } from '../multiraft/log/staging.js';
@@ -86,15 +86,15 @@ export class WritePipeline {
       pending.reject(error);
       return undefined;
     }
-    // `verifyBatch` returns the number of commands, or a negated error code if the batch is invalid.
-    const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
-    if (commandCount < 0) {
-      const code = errorCodeFromWire(-commandCount) ?? 'ERAFT_BAD_REQUEST';
-      pending.reject(new EraftError(code, 'the leader rejected the write batch as invalid'));
+    try {
+      const commandCount = this.#deps.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+      pending.charge(budget, frame.length);
+      return commandCount;
+    } catch (invalid) {
+      if (!EraftError.is(invalid)) throw invalid;
+      pending.reject(invalid);
       return undefined;
     }
-    pending.charge(budget, frame.length);
-    return commandCount;
   }
 
   /** Removes and returns the requests whose batches are in `record`. Must be called once for each reported record. */

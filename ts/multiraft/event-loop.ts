@@ -68,7 +68,7 @@ export class EventLoop {
   #pollStorage(): void {
     const { storage, scheduler, admission, storageResponses } = this.#options;
     const progress = storage.poll();
-    if (progress.failureCode !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
+    if (progress.hasFailed) throw storage.failure() ?? new Error('the storage engine has failed');
     scheduler.onProgress(progress);
     if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;

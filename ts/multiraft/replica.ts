@@ -99,7 +99,7 @@ export interface ReplicaInit {
    * Returns the encoded membership to save when installing a snapshot whose membership is `conf`. The two differ if
    * this node knows details about the members that the snapshot lacks.
    */
-  readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
+  readonly confForSnapshot: (conf: Uint8Array | undefined) => Uint8Array;
   /** Called when the result of `confForSnapshot` is durable, as the configuration at `index`. */
   readonly onSnapshotConfSaved: (index: number, conf: Uint8Array) => void;
 }

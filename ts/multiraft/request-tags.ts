@@ -1,11 +1,12 @@
+import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import type { Storage } from '../storage/index.js';
+import { RESPONSE_HEADER_BYTES, type Storage } from '../storage/index.js';
 
 /**
- * Handles a response of the storage engine. `status` is zero on success, and otherwise a numeric error code. The
- * payload `bytes[start, end)`, which after an error is its message, is valid only during the call.
+ * Handles a response of the storage engine: an error, or else the payload `bytes[start, end)`, which is valid only
+ * during the call.
  */
-export type ResponseHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
+export type ResponseHandler = (error: EraftError | undefined, bytes: Uint8Array, start: number, end: number) => void;
 
 /**
  * Assigns a numeric tag to each asynchronous storage request. The response carries the tag, which identifies its
@@ -33,9 +34,8 @@ export class RequestTags {
   }
 
   /** Calls every pending handler with an error, because no more responses will arrive. */
-  failAll(status: number, message: string): void {
-    const text = new TextEncoder().encode(message);
-    for (const [tag] of this.#handlers.entries()) this.release(tag)?.(status, text, 0, text.length);
+  failAll(error: EraftError): void {
+  for (const [tag] of this.#handlers.entries()) this.release(tag)?.(error, new Uint8Array(0), 0, 0);
   }
 
   #advance(): void {
@@ -46,7 +46,6 @@ export class RequestTags {
 const INITIAL_BUFFER_BYTES = 256 * 1024;
 /** A buffer that has grown beyond this size is released after use. */
 const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
-const HEADER_BYTES = 16; // little-endian u32s: payload length, tag, status (zero on success), padding
 
 /**
  * Collects responses from the storage engine's background threads. Each response carries the numeric tag of its
@@ -62,16 +61,13 @@ export class StorageResponses {
     this.#tags = tags;
   }
 
-  /**
-   * Dispatches all pending responses. `takeResponses` returns the number of bytes that it wrote, or -n if the next
-   * response needs a buffer of n bytes.
-   */
+  /** Dispatches all pending responses. */
   drain(): void {
     for (;;) {
-      const written = this.#storage.takeResponses(this.#buffer, /* outStart */ 0);
-      if (written === 0) break;
-      if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
-      else this.#dispatch(written);
+      const output = this.#storage.takeResponses(this.#buffer, /* outStart */ 0);
+      if (output.kind === 'tooSmall') this.#buffer = new Uint8Array(Math.max(output.bytesNeeded, 2 * this.#buffer.length));
+      else if (output.bytes === 0) break;
+      else this.#dispatch(output.bytes);
     }
     if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BUFFER_BYTES);
   }
@@ -82,10 +78,14 @@ export class StorageResponses {
     let offset = 0;
     while (offset < written) {
       const length = view.getUint32(offset, true);
-      const tag = view.getUint32(offset + 4, true);
+      const handler = this.#tags.release(view.getUint32(offset + 4, true));
       const status = view.getUint32(offset + 8, true);
-      const start = offset + HEADER_BYTES;
-      this.#tags.release(tag)?.(status, buffer, start, start + length);
+      const start = offset + RESPONSE_HEADER_BYTES;
+      if (status === 0) handler?.(undefined, buffer, start, start + length);
+      else {
+        const message = Buffer.from(buffer.buffer, start, length).toString();
+        handler?.(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message), buffer, start, start);
+      }
       // Payloads are padded to a multiple of 8 bytes.
       offset = start + Math.ceil(length / 8) * 8;
     }

@@ -7,7 +7,7 @@
  * back. No method blocks on disk I/O.
  */
 export interface IncarnationStore {
-  /** The unique id of the current incarnation, as 16 hex digits. All zeros if incarnations are not tracked. */
+  /** The unique id of the current incarnation, as 16 hex digits. */
   readonly current: string;
   /** True if the last process that opened the data directory did not close it. Always false on an in-memory disk. */
   readonly followsCrash?: boolean;

@@ -10,7 +10,7 @@
 
 // Remembers each start (incarnation) of a data directory, to detect that an older copy of the directory was put back.
 export type { IncarnationStore } from './incarnation-store.js';
-export { LEASED_READ, type LeaseStore } from './lease-store.js';
+export type { LeaseStore } from './lease-store.js';
 export {
   type LogStore,
   RECORD_HEADER_BYTES,
@@ -33,10 +33,10 @@ export {
   restoreDataDir,
 } from './offline-tools.js';
 export { STORAGE_DEFAULTS, type StorageOptions, type StorageTuning, validateTuning } from './options.js';
+export type { LeaseCheck, Lookup, Output } from './outcomes.js';
 export type { Snapshot, SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,
-  CACHED_READ,
   type GroupRange,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,

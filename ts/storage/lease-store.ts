@@ -1,3 +1,5 @@
+import type { LeaseCheck } from './outcomes.js';
+
 /**
  * Publishes this node's read leases to all threads that use the storage (docs/internals/read-leases.md). While a group
  * has a lease, `LogStore.submit` records which keys its entries may change. No method blocks on disk I/O.
@@ -25,19 +27,9 @@ export interface LeaseStore {
   takeWasRead(group: number): boolean;
   /** Returns whether the group has a lease that has not expired. This counts as a use of the lease. */
   isUsable(group: number): boolean;
-  /**
-   * Checks whether a linearizable `ReadBatch` can be served under the group's lease. Returns `LEASED_READ.ready`,
-   * `LEASED_READ.refused`, or the index of an unapplied entry that may change one of the keys.
-   */
-  checkRead(group: number, batch: Uint8Array): number;
+  /** Checks whether a linearizable `ReadBatch` can be served under the group's lease. */
+  checkRead(group: number, batch: Uint8Array): LeaseCheck;
   /** Returns the number of keys that `StateMachine.getLeased` has read on all threads, or 0 after `close`. */
   readCount(): number;
 }
 
-/** The codes that `checkRead` returns instead of an index. */
-export const LEASED_READ = {
-  /** Reading the applied state is linearizable, now or later, for a request that arrived before the check. */
-  ready: 0,
-  /** There is no usable lease, a key is locked or may have expired, or the batch is not a plain read of client keys. */
-  refused: -1,
-} as const;

@@ -1,3 +1,5 @@
+import type { Lookup } from './outcomes.js';
+
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
 /** The kinds of log entry: a new leader's empty entry, client commands, a membership change and a shard split. */
@@ -28,7 +30,9 @@ export const RECORD_INFO = {
 export interface LogStore {
   /**
    * Verifies the encoded batch of client commands in bytes[start..end). Returns its number of commands, counting a
-   * transaction as one. If the batch is invalid, returns -n, where n is an error code (see `errorCodeFromWire`).
+   * transaction as one.
+    *
+    * @throws {@link EraftError} `ERAFT_BAD_REQUEST`, or the code of the limit that the batch exceeds.
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
@@ -54,10 +58,9 @@ export interface LogStore {
   ): number;
   /**
    * Verifies the records in buffer[start..end), including checksums, and writes RECORD_INFO_LENGTH numbers per record
-   * to `out`. Returns the number of records, or `-1 - offset` for the first invalid one, with `offset` relative to
-   * `start`.
+   * to `out`. Returns the number of records.
    *
-   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `out` is too small.
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if a record is invalid, or `out` is too small.
    */
   inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number;
   /**
@@ -84,10 +87,9 @@ export interface LogStore {
    * Copies the records with indexes in [from, to] from the in-memory tail of the log to `out` at `outStart`. Copies
    * only whole records and at most `maxBytes`, but at least one record.
    *
-   * @returns The number of bytes written. Zero if `from` is not in memory, in which case use `fetch`. A negative value
-   *   -n if `out` needs n bytes.
-   */
-  readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number;
+   * @returns A miss if `from` is not in memory, in which case use `fetch`.
+    */
+   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): Lookup;
   /**
    * Like `readTail`, but reads from disk and verifies checksums. The records arrive through `Storage.takeResponses`,
    * labeled with `tag`, a request id that the caller chooses.

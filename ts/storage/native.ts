@@ -55,14 +55,23 @@ export function trimNativeHeap(): Promise<void> {
 
 /**
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
- * native call that throws has had no effect, so the outcome is `not-applied`.
+ * native call that throws has had no effect, so the default outcome is `not-applied`.
  */
-export function toEraftError(error: unknown): unknown {
+export function toEraftError(error: unknown, outcome: 'not-applied' | 'unknown' = 'not-applied'): unknown {
   // `instanceof` would fail in a test runner such as Jest, which runs this code with its own `Error` class.
   if (!types.isNativeError(error) || EraftError.is(error)) return error;
   const { code } = error as { code?: unknown };
   if (!isErrorCode(code)) return error;
-  return new EraftError(code, error.message, { cause: error, outcome: 'not-applied' });
+  return new EraftError(code, error.message, { cause: error, outcome });
+}
+
+/** Like `callNative`, for a call that returns a promise. */
+export async function awaitNative<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return await call();
+  } catch (error) {
+    throw toEraftError(error);
+  }
 }
 
 /** Runs a native call, and rethrows its errors as `EraftError`. */

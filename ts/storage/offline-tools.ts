@@ -8,14 +8,14 @@
 // decides key expiry. The *bootstrap id* is a hash of a cluster's name and initial node ids. The *cluster id* is
 // random, and is chosen by the first leader.
 import { EraftError } from '../base/errors.js';
-import { loadAddon, toEraftError } from './native.js';
+import { awaitNative, loadAddon } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
 
 /** The state of one group in an inspected WAL. */
 export interface InspectedLogGroup {
   readonly group: number;
   readonly term: number;
-  readonly vote: number;
+  readonly vote?: number;
   readonly commit: number;
   readonly compactedIndex: number;
   readonly compactedTerm: number;
@@ -36,8 +36,8 @@ export interface InspectedSnapshot {
   readonly version: number;
   readonly id: string;
   readonly bootstrapId: string;
-  /** The cluster id, or '' if the cluster had none yet. */
-  readonly cluster: string;
+  /** The cluster id. Absent if the cluster had none yet. */
+  readonly cluster?: string;
   readonly group: number;
   readonly index: number;
   readonly term: number;
@@ -52,9 +52,9 @@ export interface InspectedSnapshot {
   readonly start: string;
   readonly end: string;
   readonly system: boolean;
-  readonly confIndex: number;
-  /** The hex-encoded membership, or '' if none was saved. */
-  readonly conf: string;
+  /** As in `InspectedLogGroup`. */
+  readonly confIndex?: number;
+  readonly conf?: string;
   /** The size of the file. */
   readonly bytes: number;
   /** The number of data chunks, excluding the header and trailer. */
@@ -67,11 +67,8 @@ export interface InspectedSnapshot {
   /** The number of client sessions, with which the group detects retried writes. */
   readonly sessions: number;
   readonly largestValueBytes: number;
-  /**
-   * A description of the key ranges that a cluster restored from this file would lack, or '' if there are none. Absent
-   * for the snapshots inside a data directory.
-   */
-  readonly missingRanges?: string;
+  /** Why this file is not a complete backup. Absent if it is, and for the snapshots inside a data directory. */
+  readonly defect?: string;
   /** The Unix time at which the backup was made. Absent for a Raft snapshot. */
   readonly createdAtMs?: number;
 }
@@ -80,7 +77,8 @@ export interface InspectedSnapshot {
 export interface InspectedBackup {
   readonly kind: 'backup';
   readonly snapshots: readonly InspectedSnapshot[];
-  readonly missingRanges: string;
+  /** Why the backup is not complete. Absent if it is. */
+  readonly defect?: string | undefined;
 }
 
 export interface InspectedLog {
@@ -96,8 +94,8 @@ export interface InspectedStoreGroup {
   readonly index: number;
   readonly term: number;
   readonly revision: number;
-  /** The cluster id, or '' if the cluster has none yet. */
-  readonly cluster: string;
+  /** The cluster id. Absent if the cluster has none yet. */
+  readonly cluster?: string;
   /**
    * The group's key range [start, end), hex-encoded. `system` is true if the group holds cluster metadata instead of
    * user keys.
@@ -136,7 +134,7 @@ export type InspectionResult = InspectedSnapshot | InspectedBackup | InspectedLo
 export async function inspectBackup(path: string): Promise<Omit<InspectedBackup, 'kind'>> {
   const result = await inspectFiles(path);
   if (result.kind === 'backup') return result;
-  if (result.kind === 'snapshot') return { snapshots: [result], missingRanges: result.missingRanges ?? '' };
+  if (result.kind === 'snapshot') return { snapshots: [result], defect: result.defect };
   throw new EraftError('ERAFT_CONFIG', `${path} is not a backup`);
 }
 
@@ -148,11 +146,7 @@ export async function inspectBackup(path: string): Promise<Omit<InspectedBackup,
  *   `ERAFT_IO`, or `ERAFT_CONFIG` if the path is none of these kinds.
  */
 export async function inspectFiles(path: string): Promise<InspectionResult> {
-  try {
-    return JSON.parse(await loadAddon().Engine.inspectFiles(path)) as InspectionResult;
-  } catch (error) {
-    throw toEraftError(error);
-  }
+  return JSON.parse(await awaitNative(() => loadAddon().Engine.inspectFiles(path))) as InspectionResult;
 }
 
 export interface RestoreChainOptions {
@@ -169,11 +163,7 @@ export interface RestoreChainOptions {
  *   `ERAFT_DATA_VERSION` or `ERAFT_IO`.
  */
 export async function verifyChain(full: string, increments: readonly string[]): Promise<void> {
-  try {
-    await loadAddon().Engine.verifyChain(full, [...increments]);
-  } catch (error) {
-    throw toEraftError(error);
-  }
+  await awaitNative(() => loadAddon().Engine.verifyChain(full, [...increments]));
 }
 
 /**
@@ -198,18 +188,7 @@ export async function restoreDataDir(
   keepRemainingTtls = false,
   { increments = [], dropLocks = false }: RestoreChainOptions = {},
 ): Promise<void> {
-  try {
-    await loadAddon().Engine.restore(
-      file,
-      conf,
-      toEngineOptions(options),
-      keepRemainingTtls,
-      [...increments],
-      dropLocks,
-    );
-  } catch (error) {
-    throw toEraftError(error);
-  }
+  await awaitNative(() => loadAddon().Engine.restore(file, conf, toEngineOptions(options), keepRemainingTtls, [...increments], dropLocks));
 }
 
 /**
@@ -232,11 +211,6 @@ export async function recoverDataDir(
   conf: Uint8Array,
   { dir, directoryId }: { readonly dir: string; readonly directoryId?: string | undefined },
 ): Promise<string> {
-  // The options type requires a node id and a bootstrap id. Zero and '' leave them unspecified.
-  const nativeOptions = toEngineOptions({ dir, directoryId, nodeId: 0, bootstrapId: '' });
-  try {
-    return await loadAddon().Engine.recover(storageHandle, [...pendingSnapshotIds], conf, nativeOptions);
-  } catch (error) {
-    throw toEraftError(error);
-  }
+  const options = toEngineOptions({ dir, directoryId });
+  return awaitNative(() => loadAddon().Engine.recover(storageHandle, [...pendingSnapshotIds], conf, options));
 }

@@ -126,20 +126,20 @@ export interface StorageOptions extends Optional<StorageTuning> {
   /** The data directory. It is created if it does not exist. */
   readonly dir: string;
   /**
-   * The node id, from 1 to 2^32 - 1. Zero accepts the id stored in the directory, and an empty directory then fails
-   * with `ERAFT_DATA_MISSING`.
-   */
-  readonly nodeId: number;
+   * The node id, from 1 to 2^32 - 1. Default: the id stored in the directory. An empty directory then fails
+    * with `ERAFT_DATA_MISSING`.
+    */
+   readonly nodeId?: number | undefined;
   /**
    * The directory id, which distinguishes this data directory from any other with the same node id, as 16 hex digits.
    * Used only if the directory is new. Default: random.
    */
   readonly directoryId?: string | undefined;
   /**
-   * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. '' accepts
-   * the stored id, or generates a random one for a new single-node store.
-   */
-  readonly bootstrapId: string;
+   * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. Default:
+    * the stored id, or a random one for a new single-node store.
+    */
+   readonly bootstrapId?: string | undefined;
   /**
    * Called when `Storage.poll` has something new to report, at most once until the next `poll`. It does not keep the
    * process alive, and is never called in stepped mode.
@@ -181,20 +181,19 @@ export interface StorageOptions extends Optional<StorageTuning> {
  * Fills in the defaults, because the addon requires every option. Invalid values are passed on for the addon to reject.
  */
 export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): EngineOptions {
-  const memoryDisk = options.memoryDisk ?? '';
+  const isOnRealDisk = options.memoryDisk === undefined;
   return {
-    dir: memoryDisk === '' ? resolve(options.dir) : options.dir,
+    dir: isOnRealDisk ? resolve(options.dir) : options.dir,
     nodeId: options.nodeId,
-    directoryId: options.directoryId ?? '',
+    directoryId: options.directoryId,
     bootstrapId: options.bootstrapId,
     entropy: options.entropy ?? randomBytes(32).toString('hex'),
-    mode: options.mode ?? 'threads',
-    memoryDisk,
+    mode: options.mode ?? 'threads', memoryDisk: options.memoryDisk,
     mustExist: options.mustExist ?? false,
     trackIncarnations: options.trackIncarnations ?? options.repair ?? false,
     repair: options.repair ?? false,
     // The simulator's in-memory disks use no descriptors, and must not depend on the machine.
-    storeFilesMax: descriptorShares(memoryDisk === '' ? undefined : Number.POSITIVE_INFINITY).store,
+    storeFilesMax: descriptorShares(isOnRealDisk ? undefined : Number.POSITIVE_INFINITY).store,
     ...withDefaultTuning(options),
   };
 }

@@ -60,10 +60,10 @@ export interface SnapshotStore {
    * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
    *
    * @param crossShardId - The point-in-time view of several shards to read from (`StateMachine.pinCrossShardSnapshot`),
-   *   or zero to read the applied state.
+   *   or undefined to read the applied state.
    * @param content - What to read; see proto/backup-content.ts.
    */
-  openStream(group: number, crossShardId: number, tag: number, content: Uint8Array): void;
+  openStream(group: number, crossShardId: number | undefined, tag: number, content: Uint8Array): void;
   /**
    * Responds with the next bytes of the stream, or with none at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
    * `closeStream`.
@@ -119,7 +119,7 @@ export interface SnapshotStore {
    * is from another cluster) and `ERAFT_DISK_FULL` change nothing. Any other error stops the storage engine, and the
    * installation resumes on the next start.
    *
-   * @param conf - The encoded Raft membership to save, with its log index. Default: the one in the snapshot.
+   * @param conf - The encoded Raft membership to save as of `index`. Default: the one in the snapshot.
    */
-  install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void;
+  install(group: number, index: number, term: number, tag: number, conf?: Uint8Array): void;
 }

@@ -1,4 +1,5 @@
 import type { EngineDescriptor, EngineTxnLock } from './native.js';
+import type { Lookup, Output } from './outcomes.js';
 
 /**
  * The size of the header of a result record, which holds the command results of one log entry (see `takeResults`):
@@ -16,8 +17,6 @@ export const BATCH_HEADER_BYTES = 8;
  */
 export const RESPONSE_HEADER_BYTES = 16;
 
-/** The codes that `getCached` and `getLeased` return instead of a length. */
-export const CACHED_READ = { absent: -1, notInMemory: -2, bufferTooSmall: -3 } as const;
 
 /**
  * A group's key range [start, end), in which an empty bound means unbounded. `system` is true if the group holds
@@ -69,10 +68,8 @@ export interface StateMachine {
    * Moves queued command results to `out` in log order, as whole result records. Each is a header of
    * RESULT_RECORD_HEADER_BYTES, followed by one { length u32, zero u32, ResultBatch, padding to 8 } per client batch in
    * the entry.
-   *
-   * @returns The number of bytes written, which is zero if there are no results, or -n if `out` needs n bytes.
-   */
-  takeResults(out: Uint8Array, outStart: number): number;
+    */
+   takeResults(out: Uint8Array, outStart: number): Output;
   /**
    * Serves the ReadBatches in buffer[start..end) in order from one RocksDB snapshot, as many as fit into `out`. The
    * input is a sequence of { length u32, tag u32, ReadBatch, padding to 8 }, and the output has the same framing with
@@ -80,10 +77,8 @@ export interface StateMachine {
    *
    * A length of zero in the output means that the batch missed the caches or is malformed. Its ReadResult or error then
    * arrives later through `Storage.takeResponses`, still from the same snapshot.
-   *
-   * @returns The number of bytes written, or -n if the first result needs n bytes and nothing was done.
-   */
-  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number;
+    */
+   read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): Output;
   /**
    * Reads one page for the ScanRequest in buffer[start..end). The ScanPage arrives through `Storage.takeResponses`,
    * under `tag`.
@@ -134,17 +129,13 @@ export interface StateMachine {
   resolvePinnedLock(snapshotId: number, group: number, chunk: Uint8Array): void;
   /** Releases a cross-shard snapshot. Does nothing if the id is unknown or the storage is closed. */
   closeCrossShardSnapshot(snapshotId: number): void;
+  /** Copies a key's current value to `out` without disk I/O. */
+  getCached(group: number, key: Uint8Array, out: Uint8Array): Lookup;
   /**
-   * Copies a key's current value to `out` without disk I/O. Returns the value's length, `CACHED_READ.absent` or
-   * `CACHED_READ.notInMemory`. If `out` is too small for the n bytes of the value, returns the negative number
-   * `CACHED_READ.bufferTooSmall - n`.
-   */
-  getCached(group: number, key: Uint8Array, out: Uint8Array): number;
-  /**
-   * Like `getCached`, but linearizable, on any thread. Also returns `CACHED_READ.notInMemory` if the group has no usable
+   * Like `getCached`, but linearizable, on any thread. It also misses if the group has no usable
    * read lease, an unapplied entry may change the key, or the key is locked or may have expired.
    */
-  getLeased(group: number, key: Uint8Array, out: Uint8Array): number;
+  getLeased(group: number, key: Uint8Array, out: Uint8Array): Lookup;
   /** Returns the last executed index. Its results are queued or were already taken. */
   executedIndex(group: number): number;
   /** Returns the last index that was written to the store. */
@@ -152,10 +143,10 @@ export interface StateMachine {
   /** Returns the revision of the last applied command. Revisions number a group's commands in order. */
   revision(group: number): number;
   /**
-   * Returns the cluster id in the applied state, as 32 hex digits, or '' if there is none yet. Each call allocates a
+   * Returns the cluster id in the applied state, as 32 hex digits, if there is one yet. Each call allocates a
    * new string.
    */
-  clusterId(group: number): string;
+  clusterId(group: number): string | undefined;
   /**
    * Returns the group's key range, or null if the group has no local state or has applied nothing yet. Each call
    * allocates a new object.
@@ -221,14 +212,19 @@ export class ResultCursor {
   }
 
   #refill(): boolean {
-    const bytes = this.#stateMachine.takeResults(this.buffer, /* outStart */ 0);
-    if (bytes < 0 || (bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX)) {
-      this.buffer = new Uint8Array(bytes < 0 ? Math.max(-bytes, 2 * this.buffer.length) : RESULT_BUFFER_BYTES);
-      this.#view = new DataView(this.buffer.buffer);
+    const output = this.#stateMachine.takeResults(this.buffer, /* outStart */ 0);
+    if (output.kind === 'tooSmall') {
+      this.#replaceBuffer(Math.max(output.bytesNeeded, 2 * this.buffer.length));
+      return this.#refill();
     }
-    if (bytes < 0) return this.#refill();
+    if (output.bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX) this.#replaceBuffer(RESULT_BUFFER_BYTES);
     this.#entryEnd = 0;
-    this.#filledBytes = bytes;
-    return bytes > 0;
-  }
+    this.#filledBytes = output.bytes;
+    return output.bytes > 0;
+    }
+
+    #replaceBuffer(bytes: number): void {
+    this.buffer = new Uint8Array(bytes);
+    this.#view = new DataView(this.buffer.buffer);
+    }
 }

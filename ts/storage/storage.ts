@@ -15,6 +15,7 @@ import type {
   EngineStats,
   EngineTombstone,
 } from './native.js';
+import type { Output } from './outcomes.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 
@@ -50,7 +51,7 @@ export type SplitChild = Readonly<EngineSplitChild>;
  */
 export type ReplicaTombstone = Readonly<EngineTombstone>;
 
-/** The storage engine's progress counters. Every `poll` reuses the same object, so do not retain it. */
+/** The storage engine's progress counters at one `poll`. */
 export interface StorageProgress {
   /** `LogStore.submit` returns a WAL sequence number for each write. All writes up to this number are durable. */
   durableSeq: number;
@@ -59,11 +60,8 @@ export interface StorageProgress {
    * written ahead of queued log entries.
    */
   durableHardStateSeq: number;
-  /**
-   * The numeric code of the error with which the storage failed (see `errorCodeFromWire`), or zero if it has not
-   * failed.
-   */
-  failureCode: number;
+  /** True once the storage has failed or is closed. `Storage.failure` has the error. */
+  hasFailed: boolean;
   /** While this is true, the caller must not accept new writes. */
   diskFull: boolean;
   /** The duration so far of the fsync in progress, or zero if there is none. */
@@ -133,12 +131,9 @@ export interface Storage {
    * Moves the queued responses of asynchronous operations (log fetches, reads, scans and snapshot calls) to `out`, from
    * offset `outStart`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to a multiple of 8 bytes }.
    * The tag is the request id that the caller passed to the operation. A nonzero status is the numeric code of an
-   * error, and the bytes are its message.
-   *
-   * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` is too small and
-   *   needs n bytes.
-   */
-  takeResponses(out: Uint8Array, outStart: number): number;
+   * error, and the bytes are its message. Only whole responses are written.
+    */
+   takeResponses(out: Uint8Array, outStart: number): Output;
   /**
    * Records that the node has started to take part in its cluster, and blocks until that is durable. Called once in a
    * node's life, before its first vote or acknowledgement.
@@ -190,6 +185,4 @@ export interface Storage {
   crash(seed: number): void;
   /** On an in-memory disk, injects `fault` into the n-th file operation after this call, counting from 1. */
   failOperation(n: number, fault: DiskFault): void;
-  /** Limits the WAL, and separately the store, to `bytes` on an in-memory disk. Pass -1 to remove the limit. */
-  setCapacity(bytes: number): void;
 }

@@ -1,7 +1,7 @@
 //! Converts and validates the numbers, byte ranges and errors that pass between JavaScript and
 //! Rust.
 
-use eraft_core::engine::{EngineError, ErrorCode};
+use eraft_core::engine::{EngineError, ErrorCode, LeaseCheck, Lookup, Output};
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi::{Error, JsError};
 
@@ -47,6 +47,35 @@ pub fn to_u64(name: &str, value: f64) -> Result<u64> {
 pub fn to_js_number(value: u64) -> f64 {
     debug_assert!(value as f64 <= SAFE_INTEGER_MAX);
     value as f64
+}
+
+/// Encodes one variant of a union as the number `4 * field + tag`, because creating an object through
+/// Node-API would cost more than the call that returns it. ts/storage/outcomes.ts decodes it.
+fn tagged(tag: u64, field: u64) -> f64 {
+    to_js_number(4 * field + tag)
+}
+
+pub fn encode_output(output: Output) -> f64 {
+    match output {
+        Output::Written(bytes) => tagged(0, bytes as u64),
+        Output::NeedsBytes(bytes) => tagged(1, bytes as u64),
+    }
+}
+
+pub fn encode_lookup(lookup: Lookup) -> f64 {
+    match lookup {
+        Lookup::Found(output) => encode_output(output),
+        Lookup::Absent => tagged(2, 0),
+        Lookup::Miss => tagged(3, 0),
+    }
+}
+
+pub fn encode_lease_check(check: LeaseCheck) -> f64 {
+    match check {
+        LeaseCheck::Ready => tagged(0, 0),
+        LeaseCheck::AfterApplying(index) => tagged(1, index),
+        LeaseCheck::Refused => tagged(2, 0),
+    }
 }
 
 /// Returns `buffer[start..end]`, after a bounds check.

@@ -1,16 +1,17 @@
 //! The JavaScript class `Engine`. The doc comments become native/index.d.ts.
 
 use std::cell::RefCell;
+use std::num::NonZeroU64;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use eraft_core::engine::{
-    self, Engine as CoreEngine, EngineError, EngineHandle, Hex, Progress, ReadOutcome, ReadRequest,
+    self, Engine as CoreEngine, EngineError, EngineHandle, Hex, Lookup, Progress, ReadRequest,
     SnapshotRequest, parse_id,
 };
 use eraft_core::record::{self, Header};
 use eraft_core::snapshot::{Announcement, SnapshotId};
-use eraft_core::store::{Deadlines, Store};
+use eraft_core::store::{Deadlines, Store, StoreError};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 use napi::Env;
@@ -18,7 +19,8 @@ use napi::bindgen_prelude::{AsyncTask, Float64ArraySlice, Function, Uint8Array, 
 use napi_derive::napi;
 
 use crate::convert::{
-    Exception, Result, bad_request, check_disjoint, input_slice, output_slice, to_js_number, to_u64,
+    Exception, Result, bad_request, check_disjoint, encode_lease_check, encode_lookup,
+    encode_output, input_slice, output_slice, to_js_number, to_u64,
 };
 use crate::objects::{
     EngineDescriptor, EngineDigest, EngineDurable, EngineGroup, EngineIdentity, EngineSnapshot,
@@ -34,7 +36,8 @@ use crate::tasks::{Blocking, to_notify};
 /// Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
 /// only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
 /// `markInitialized`, `setRepaired` and `digest` wait for the disk.
-/// Thrown errors have an ERAFT_* name as their `code`.
+/// Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup` or `LeaseCheck` is
+/// returned as a number, which ts/storage/outcomes.ts decodes.
 #[napi]
 pub struct Engine {
     handle: Arc<EngineHandle>,
@@ -50,14 +53,6 @@ fn detach_on_exit(env: &Env, engine: &Engine) -> napi::Result<()> {
         }
     })?;
     Ok(())
-}
-
-/// Converts a capacity in bytes. -1 means unlimited and becomes `None`.
-fn parse_capacity(bytes: f64) -> Result<Option<u64>> {
-    if bytes == -1.0 {
-        return Ok(None);
-    }
-    to_u64("bytes", bytes).map(Some)
 }
 
 fn to_bad_request(error: napi::Error) -> Exception {
@@ -131,11 +126,10 @@ impl Engine {
         Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
     }
 
-    /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
-    /// limit.
+    /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the limit.
     #[napi(catch_unwind)]
-    pub fn set_memory_disk_capacity(name: String, bytes: f64) -> Result<()> {
-        Ok(engine::limit_memory_disk(&name, parse_capacity(bytes)?)?)
+    pub fn set_memory_disk_capacity(name: String, bytes: Option<u32>) -> Result<()> {
+        Ok(engine::limit_memory_disk(&name, bytes.map(u64::from))?)
     }
 
     /// Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
@@ -157,12 +151,11 @@ impl Engine {
     }
 
     /// Flips a few bits in one durable WAL frame (a checksummed unit of writing), chosen by `seed`,
-    /// on an in-memory disk. Returns a one-line description, or an empty string if there is no such
-    /// frame.
+    /// on an in-memory disk. Returns a one-line description, or null if there is no such frame.
     ///
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
-    pub fn corrupt_memory_disk(name: String, seed: f64) -> Result<String> {
+    pub fn corrupt_memory_disk(name: String, seed: f64) -> Result<Option<String>> {
         Ok(engine::inject_bit_rot(&name, to_u64("seed", seed)?)?)
     }
 
@@ -184,7 +177,7 @@ impl Engine {
     /// Returns the state of each group at the time the directory was opened. Empty for a new
     /// directory.
     #[napi(catch_unwind)]
-    pub fn groups(&self) -> Vec<EngineGroup> {
+    pub fn recovered_groups(&self) -> Vec<EngineGroup> {
         let groups = self.handle.engine().recovered();
         groups.iter().map(EngineGroup::from).collect()
     }
@@ -198,8 +191,7 @@ impl Engine {
 
     /// Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
     /// the data directory gets each time it is opened. Peers use it to detect a *rollback*: the
-    /// replacement of the directory by an older copy. All zeros if the engine's options turn this
-    /// tracking off.
+    /// replacement of the directory by an older copy.
     #[napi(catch_unwind)]
     pub fn incarnation(&self) -> Result<String> {
         let incarnation = self.handle.incarnation()?;
@@ -244,8 +236,8 @@ impl Engine {
         Ok(self.handle.set_rollback_suspected(&reason)?)
     }
 
-    /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq, failure
-    /// code, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
+    /// Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
+    /// hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
     /// queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount. See `StorageProgress`
     /// in ts/storage/storage.ts.
     #[napi(catch_unwind)]
@@ -253,7 +245,7 @@ impl Engine {
         let progress: Progress = self.handle.poll();
         let numbers = [
             to_js_number(progress.durable_seq),
-            f64::from(progress.failure_code),
+            f64::from(u8::from(progress.has_failed)),
             f64::from(u8::from(progress.disk_full)),
             to_js_number(progress.sync_pending_micros),
             to_js_number(progress.results_bytes),
@@ -267,22 +259,18 @@ impl Engine {
             to_js_number(progress.split_count),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
-        let target = unsafe { out.as_mut() }.get_mut(..numbers.len());
-        target
-            .ok_or_else(|| {
-                bad_request(format!(
-                    "poll needs an output array of {} numbers",
-                    numbers.len()
-                ))
-            })?
-            .copy_from_slice(&numbers);
+        let target = unsafe { out.as_mut() }.first_chunk_mut();
+        *target.ok_or_else(|| bad_request("the output array of poll is too short".to_owned()))? =
+            numbers;
         Ok(())
     }
 
-    /// Returns the message of the failure that `poll` reports, or null while the engine is healthy.
+    /// Throws the failure that `poll` reports, if there is one.
     #[napi(catch_unwind)]
-    pub fn failure(&self) -> Option<String> {
-        self.handle.failure().map(|error| error.message)
+    pub fn throw_if_failed(&self) -> Result<()> {
+        self.handle
+            .failure()
+            .map_or(Ok(()), |error| Err(error.into()))
     }
 
     /// Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths.
@@ -331,12 +319,6 @@ impl Engine {
         Ok(())
     }
 
-    /// Like `setMemoryDiskCapacity`, for this engine's in-memory disk.
-    #[napi(catch_unwind)]
-    pub fn set_capacity(&self, bytes: f64) -> Result<()> {
-        Self::set_memory_disk_capacity(self.handle.engine().memory_disk()?, bytes)
-    }
-
     /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
     /// only detaches that handle. Waits for any running sync and store write. Idempotent.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
@@ -362,7 +344,7 @@ impl Engine {
     /// Returns the group's key range and size, or null if the group has not applied an entry or
     /// installed a snapshot on this node. Allocates.
     #[napi(catch_unwind)]
-    pub fn descriptor(&self, group: u32) -> Result<Option<EngineDescriptor>> {
+    pub fn key_range(&self, group: u32) -> Result<Option<EngineDescriptor>> {
         let descriptor = self
             .handle
             .with_store(|store| store.key_range_and_size(group))?;
@@ -384,7 +366,7 @@ impl Engine {
     }
 
     /// Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
-    /// In that case, `descriptor` may already return the parent's reduced range.
+    /// In that case, `keyRange` may already return the parent's reduced range.
     #[napi(catch_unwind)]
     pub fn has_unreported_split_child(&self) -> Result<bool> {
         Ok(self.handle.has_unreported_split_child()?)
@@ -394,7 +376,7 @@ impl Engine {
     /// replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
     /// removal is durable, `takeResponses` returns an empty response with that tag.
     #[napi(catch_unwind)]
-    pub fn remove_group(&self, group: u32, replica_id: f64, tag: u32) -> Result<()> {
+    pub fn remove_replica(&self, group: u32, replica_id: f64, tag: u32) -> Result<()> {
         let replica_id = to_u64("replicaId", replica_id)?;
         let request = SnapshotRequest::RemoveReplica { group, replica_id };
         Ok(self.handle.submit_snapshot_request(request, tag)?)
@@ -415,8 +397,7 @@ impl Engine {
 }
 
 // The `Engine` methods for the Raft logs. A *record* is one encoded log entry, with a header and a
-// checksum. All groups share one WAL, which numbers its submissions with *WAL sequence numbers*. A
-// *wire code* is the number of an ERAFT_* error.
+// checksum. All groups share one WAL, which numbers its submissions with *WAL sequence numbers*.
 
 /// How many numbers `inspectRecords` (the JavaScript name of `inspect_records`) writes per record.
 const FIELDS_PER_RECORD: usize = 8;
@@ -424,15 +405,14 @@ const FIELDS_PER_RECORD: usize = 8;
 #[napi]
 impl Engine {
     /// Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
-    /// number of commands, not counting sub-commands such as those of a transaction, or the negated
-    /// wire code of the error.
+    /// number of commands, not counting sub-commands such as those of a transaction. Throws if the
+    /// batch is invalid.
     #[napi(catch_unwind)]
-    pub fn verify_batch(bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<i32> {
-        let batch = input_slice(&bytes, start, end)?;
-        Ok(match eraft_core::command::parse_batch(batch) {
-            Ok(summary) => summary.count as i32,
-            Err(error) => -i32::from(error.error_code()),
-        })
+    pub fn verify_batch(bytes: Uint8ArraySlice<'_>, start: u32, end: u32) -> Result<u32> {
+        let batch = eraft_core::command::parse_batch(input_slice(&bytes, start, end)?);
+        Ok(batch
+            .map_err(|error| EngineError::from(StoreError::from(error)))?
+            .count)
     }
 
     /// Completes (*seals*) a record in place. Its payload must already be in `buffer`, ending at
@@ -486,32 +466,27 @@ impl Engine {
     }
 
     /// Validates the records in buffer[start..end), and writes eight numbers per record into `out`:
-    /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
-    /// or -1 - n if the record at offset n from `start` is invalid.
+    /// index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records.
+    /// Throws ERAFT_BAD_REQUEST if one is invalid.
     #[napi(catch_unwind)]
     pub fn inspect_records(
         buffer: Uint8ArraySlice<'_>,
         start: u32,
         end: u32,
         mut out: Float64ArraySlice<'_>,
-    ) -> Result<i64> {
-        let mut remaining = input_slice(&buffer, start, end)?;
-        let total_bytes = remaining.len();
+    ) -> Result<u32> {
+        let records = record::records(input_slice(&buffer, start, end)?);
         // SAFETY: see `convert::output_slice`. `out` does not overlap `buffer`, because ts/storage
         // allocates it separately.
-        let out = unsafe { out.as_mut() };
+        let mut out = unsafe { out.as_mut() }.chunks_exact_mut(FIELDS_PER_RECORD);
         let mut count = 0;
-        while !remaining.is_empty() {
-            let Ok(record_view) = record::parse(remaining) else {
-                return Ok(-1 - (total_bytes - remaining.len()) as i64);
-            };
+        for record_view in records {
+            let record_view =
+                record_view.map_err(|e| bad_request(format!("record {count}: {e}")))?;
             let header = record_view.header();
-            let fields = out.get_mut(count * FIELDS_PER_RECORD..(count + 1) * FIELDS_PER_RECORD);
-            let fields = fields.ok_or_else(|| {
-                bad_request(format!(
-                    "the output array has space for only {count} records"
-                ))
-            })?;
+            let too_many =
+                || bad_request(format!("there are more than the expected {count} records"));
+            let fields = out.next().ok_or_else(too_many)?;
             fields.copy_from_slice(&[
                 to_js_number(header.index),
                 to_js_number(header.term),
@@ -522,10 +497,9 @@ impl Engine {
                 f64::from(header.kind),
                 f64::from(header.group),
             ]);
-            remaining = &remaining[record_view.bytes().len()..];
             count += 1;
         }
-        Ok(count as i64)
+        Ok(count)
     }
 
     /// Queues hard states (four numbers each: group, term, vote, commit), followed by the sealed
@@ -572,8 +546,7 @@ impl Engine {
 
     /// Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
     /// cache into `out` at `outStart`: whole records up to `maxBytes`, but at least one. Returns
-    /// the number of bytes written, 0 if the records are not cached, or -n if `out` is too small
-    /// and n bytes are needed.
+    /// a `Lookup`, which is a miss if the records are not cached.
     #[napi(catch_unwind)]
     pub fn read_tail(
         &self,
@@ -583,24 +556,18 @@ impl Engine {
         max_bytes: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
-    ) -> Result<i64> {
+    ) -> Result<f64> {
         let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
         let out = output_slice(&mut out, out_start)?;
         let bytes_max = max_bytes as usize;
-        Ok(self.handle.read_tail(group, from, to, bytes_max, out)?)
+        let output = self.handle.read_tail(group, from, to, bytes_max, out)?;
+        Ok(encode_lookup(output.map_or(Lookup::Miss, Lookup::Found)))
     }
 
     /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
     /// `takeResponses` with `tag`, a request id that the caller chooses.
     #[napi(catch_unwind)]
-    pub fn read_from_disk(
-        &self,
-        group: u32,
-        from: f64,
-        to: f64,
-        max_bytes: u32,
-        tag: u32,
-    ) -> Result<()> {
+    pub fn fetch(&self, group: u32, from: f64, to: f64, max_bytes: u32, tag: u32) -> Result<()> {
         let request = ReadRequest::LogEntries {
             group,
             from: to_u64("from", from)?,
@@ -613,7 +580,7 @@ impl Engine {
     /// Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
     /// not flushed to disk.
     #[napi(catch_unwind)]
-    pub fn allow_compaction(&self, group: u32, index: f64) -> Result<()> {
+    pub fn compact(&self, group: u32, index: f64) -> Result<()> {
         let index = to_u64("index", index)?;
         Ok(self.handle.allow_compaction(group, index)?)
     }
@@ -621,7 +588,7 @@ impl Engine {
     /// Returns the state of the group's log, counting only the writes that have been synced to
     /// disk. Allocates a JavaScript object.
     #[napi(catch_unwind)]
-    pub fn durable(&self, group: u32) -> Result<EngineDurable> {
+    pub fn durable_log(&self, group: u32) -> Result<EngineDurable> {
         Ok(EngineDurable::from(self.handle.durable_log(group)?))
     }
 
@@ -634,7 +601,7 @@ impl Engine {
 
     /// Returns the index just before the first entry that the log still holds.
     #[napi(catch_unwind)]
-    pub fn compacted(&self, group: u32) -> Result<f64> {
+    pub fn compacted_index(&self, group: u32) -> Result<f64> {
         Ok(to_js_number(self.handle.compacted_index(group)?))
     }
 }
@@ -646,7 +613,7 @@ fn parse_hard_state(fields: &[f64]) -> Result<(u32, HardState)> {
     };
     let state = HardState {
         term: to_u64("term", fields[1])?,
-        vote: to_u64("vote", fields[2])?,
+        vote: NonZeroU64::new(to_u64("vote", fields[2])?),
         commit: to_u64("commit", fields[3])?,
     };
     Ok((to_u32("group", fields[0])?, state))
@@ -711,20 +678,22 @@ impl Engine {
 
     /// Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
     /// cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
-    /// that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
+    /// it is absent. Nothing is written to disk. The response with `tag` is the stream's id as a
     /// u32. `content` selects what is read (ts/proto/backup-content.ts).
     #[napi(catch_unwind)]
     pub fn open_stream(
         &self,
         group: u32,
-        cross_shard_id: f64,
+        cross_shard_id: Option<f64>,
         tag: u32,
         content: Uint8ArraySlice<'_>,
     ) -> Result<()> {
         let request = SnapshotRequest::OpenStream {
             content: engine::StreamContent::decode(&content)?,
             group,
-            cross_shard_snapshot_id: to_u64("crossShardId", cross_shard_id)?,
+            cross_shard_snapshot_id: cross_shard_id
+                .map(|id| to_u64("crossShardId", id))
+                .transpose()?,
         };
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
@@ -824,27 +793,23 @@ impl Engine {
     }
 
     /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
-    /// arrives when the install is durable. If `conf` is not empty, it and `confIndex` are recorded
-    /// instead of the snapshot's configuration.
+    /// arrives when the install is durable. If `conf` is given, it is recorded as of `index`, instead
+    /// of the snapshot's configuration.
     #[napi(catch_unwind)]
     pub fn install_snapshot(
         &self,
         group: u32,
         index: f64,
         term: f64,
-        conf_index: f64,
-        conf: Uint8ArraySlice<'_>,
         tag: u32,
+        conf: Option<Uint8ArraySlice<'_>>,
     ) -> Result<()> {
-        let conf = match conf.is_empty() {
-            true => None,
-            false => Some((to_u64("confIndex", conf_index)?, conf.to_vec())),
-        };
+        let index = to_u64("index", index)?;
         let request = SnapshotRequest::Install {
             group,
-            index: to_u64("index", index)?,
+            index,
             term: to_u64("term", term)?,
-            conf,
+            conf: conf.map(|conf| (index, conf.to_vec())),
         };
         Ok(self.handle.submit_snapshot_request(request, tag)?)
     }
@@ -961,7 +926,7 @@ impl Engine {
 
     /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
     /// Returns true if they are written when the call returns, and false if the work was queued;
-    /// `applied` then shows its progress.
+    /// `appliedIndex` then shows its progress.
     ///
     /// Urgent work runs inline if it is cheap, and otherwise starts at once on the apply thread.
     /// Other work that is queued waits for `startDeferredApply`.
@@ -981,18 +946,18 @@ impl Engine {
 
     /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
     /// term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
-    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
-    /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
+    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
+    /// `Output`.
     #[napi(catch_unwind)]
-    pub fn take_results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64> {
-        Ok(self.handle.take_results(output_slice(&mut out, out_start)?))
+    pub fn take_results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<f64> {
+        let out = output_slice(&mut out, out_start)?;
+        Ok(encode_output(self.handle.take_results(out)))
     }
 
     /// Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
     /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
-    /// returns the bytes written. An empty output frame means that the response arrives later
-    /// through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
-    /// first response needs n bytes of space.
+    /// returns an `Output`. An empty output frame means that the response arrives later
+    /// through `takeResponses`, from the same read snapshot.
     #[napi(catch_unwind)]
     pub fn read(
         &self,
@@ -1002,17 +967,14 @@ impl Engine {
         end: u32,
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
-    ) -> Result<i64> {
+    ) -> Result<f64> {
         check_disjoint(&buffer, &out)?;
         let outcome = self.handle.read(
             group,
             input_slice(&buffer, start, end)?,
             output_slice(&mut out, out_start)?,
         );
-        Ok(match outcome? {
-            ReadOutcome::Written(bytes) => bytes as i64,
-            ReadOutcome::NeedsBytes(bytes) => -(bytes as i64),
-        })
+        Ok(encode_output(outcome?))
     }
 
     /// Requests one page for the ScanRequest in buffer[start..end). The ScanPage arrives through
@@ -1165,40 +1127,36 @@ impl Engine {
     /// Takes the responses to asynchronous requests such as `read` and `scan`. Each is { length
     /// u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is the number
     /// of an ERAFT_* error, and the bytes are then its message. Only whole responses are written.
-    /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
-    /// needed.
+    /// Returns an `Output`.
     #[napi(catch_unwind)]
-    pub fn take_responses(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64> {
-        Ok(self
-            .handle
-            .take_responses(output_slice(&mut out, out_start)?))
+    pub fn take_responses(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<f64> {
+        let out = output_slice(&mut out, out_start)?;
+        Ok(encode_output(self.handle.take_responses(out)))
     }
 
     /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
-    /// the value's length, or -1 if the key does not exist. Returns -2 if the read would need the
-    /// disk, or acknowledged writes are not applied yet. Returns `-(n + 3)` if `out` needs n bytes.
+    /// a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
     #[napi(catch_unwind)]
     pub fn get_cached(
         &self,
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
-    ) -> Result<i64> {
+    ) -> Result<f64> {
         check_disjoint(&key, &out)?;
-        Ok(self
-            .handle
-            .get_cached(group, &key, output_slice(&mut out, 0)?)?)
+        let out = output_slice(&mut out, 0)?;
+        Ok(encode_lookup(self.handle.get_cached(group, &key, out)?))
     }
 
     /// Returns the index of the last executed entry.
     #[napi(catch_unwind)]
-    pub fn executed(&self, group: u32) -> Result<f64> {
+    pub fn executed_index(&self, group: u32) -> Result<f64> {
         Ok(to_js_number(self.handle.group_progress(group)?.executed))
     }
 
     /// Returns the index of the last entry written to RocksDB.
     #[napi(catch_unwind)]
-    pub fn applied(&self, group: u32) -> Result<f64> {
+    pub fn applied_index(&self, group: u32) -> Result<f64> {
         Ok(to_js_number(self.handle.group_progress(group)?.applied))
     }
 
@@ -1208,23 +1166,18 @@ impl Engine {
         Ok(to_js_number(self.handle.group_progress(group)?.revision))
     }
 
-    /// Returns the cluster id in the group's applied state as 32 hexadecimal digits, or an empty
-    /// string if the cluster has no id yet.
+    /// Returns the cluster id in the group's applied state as 32 hexadecimal digits, or null if the
+    /// cluster has no id yet.
     #[napi(catch_unwind)]
-    pub fn cluster_id(&self, group: u32) -> Result<String> {
-        let cluster = self
-            .handle
-            .with_store(|store| store.applied(group).cluster_id)?;
-        Ok(match cluster == [0; 16] {
-            true => String::new(),
-            false => Hex(&cluster).to_string(),
-        })
+    pub fn cluster_id(&self, group: u32) -> Result<Option<String>> {
+        let applied = self.handle.with_store(|store| store.applied(group))?;
+        Ok(applied.cluster_id.map(|id| Hex(&id).to_string()))
     }
 
     /// Returns the last index that the store has flushed to disk. The log may be compacted up to
     /// it.
     #[napi(catch_unwind)]
-    pub fn flushed(&self, group: u32) -> Result<f64> {
+    pub fn flushed_index(&self, group: u32) -> Result<f64> {
         let index = self.handle.with_store(|store| store.flushed_index(group))?;
         Ok(to_js_number(index))
     }
@@ -1309,12 +1262,10 @@ impl Engine {
         to_js_number(self.handle.lease_read_count())
     }
 
-    /// Returns 0 if a `ReadBatch` can be served under the lease now, the index of an unapplied
-    /// entry that may change its keys, or -1 if the lease does not cover it.
+    /// Returns a `LeaseCheck` for a `ReadBatch`.
     #[napi(catch_unwind)]
     pub fn check_leased_read(&self, group: u32, batch: Uint8ArraySlice<'_>) -> f64 {
-        let index = self.handle.check_leased_read(group, &batch);
-        index.map_or(-1.0, to_js_number)
+        encode_lease_check(self.handle.check_leased_read(group, &batch))
     }
 
     /// Returns an id for `getLeased`. It is valid on this thread while this object is reachable.
@@ -1331,7 +1282,7 @@ impl Engine {
         })
     }
 
-    /// Like `getCached`, but linearizable. Returns -2 if the group's lease does not cover the read.
+    /// Like `getCached`, but linearizable. It misses if the group's lease does not cover the read.
     /// It is static, because checking the receiver is about half the cost of a native call.
     #[napi(catch_unwind)]
     pub fn get_leased(
@@ -1339,10 +1290,11 @@ impl Engine {
         group: u32,
         key: Uint8ArraySlice<'_>,
         mut out: Uint8ArraySlice<'_>,
-    ) -> Result<i32> {
+    ) -> Result<f64> {
         check_disjoint(&key, &out)?;
         let handle = READERS.with_borrow(|readers| readers.get(reader_id as usize)?.upgrade());
         let handle = handle.ok_or_else(EngineError::closed)?;
-        Ok(handle.get_leased(group, &key, output_slice(&mut out, 0)?)? as i32)
+        let out = output_slice(&mut out, 0)?;
+        Ok(encode_lookup(handle.get_leased(group, &key, out)?))
     }
 }

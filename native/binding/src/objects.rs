@@ -2,11 +2,16 @@
 
 use eraft_core::engine::{GroupRecovery, Hex, Identity, SnapshotInfo};
 use eraft_core::store::{KeyRange, SplitChild, StoreStatus, TxnLockInfo};
-use eraft_core::wal::{DurableGroup, SYNC_BUCKET_MICROS, WalStatus};
+use eraft_core::wal::{DurableGroup, SYNC_BUCKET_MICROS, Vote, WalStatus};
 use napi::bindgen_prelude::{Float64Array, Uint8Array, Uint32Array};
 use napi_derive::napi;
 
 use crate::convert::to_js_number;
+
+/// Converts a vote for the Raft core, whose hard state has 0 for no vote.
+fn vote_to_js(vote: Vote) -> f64 {
+    to_js_number(vote.map_or(0, u64::from))
+}
 
 /// The identity of a data directory.
 #[napi(object)]
@@ -57,8 +62,8 @@ pub struct EngineGroup {
     pub last_time: f64,
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
-    /// The log index of `conf`, the encoded Raft configuration that was saved last. Zero if none
-    /// was saved.
+    /// The log index up to which `conf`, the encoded Raft configuration that was saved last, accounts
+    /// for the configuration entries.
     pub conf_index: f64,
     pub conf: Option<Uint8Array>,
     /// The configuration entries in the log after `confIndex`, committed or not, in ascending
@@ -103,6 +108,7 @@ pub struct EngineDamage {
 impl From<&GroupRecovery> for EngineGroup {
     fn from(recovered: &GroupRecovery) -> EngineGroup {
         let log = &recovered.log;
+        let (conf_index, conf) = log.conf.clone().unzip();
         let runs: Vec<f64> = log
             .term_runs
             .iter()
@@ -111,7 +117,7 @@ impl From<&GroupRecovery> for EngineGroup {
         EngineGroup {
             group: log.group,
             term: to_js_number(log.hard_state.term),
-            vote: to_js_number(log.hard_state.vote),
+            vote: vote_to_js(log.hard_state.vote),
             commit: to_js_number(log.hard_state.commit),
             compacted_index: to_js_number(log.compacted_index),
             compacted_term: to_js_number(log.compacted_term),
@@ -120,14 +126,8 @@ impl From<&GroupRecovery> for EngineGroup {
             sizes: Uint32Array::new(log.sizes.clone()),
             last_time: to_js_number(log.last_time),
             next_revision: to_js_number(log.next_revision),
-            conf_index: log
-                .conf
-                .as_ref()
-                .map_or(0.0, |(index, _)| to_js_number(*index)),
-            conf: log
-                .conf
-                .as_ref()
-                .map(|(_, bytes)| Uint8Array::new(bytes.clone())),
+            conf_index: to_js_number(conf_index.unwrap_or(0)),
+            conf: conf.map(Uint8Array::new),
             conf_records: log
                 .conf_records
                 .iter()
@@ -143,7 +143,7 @@ impl From<&GroupRecovery> for EngineGroup {
                 description: damage.description.clone(),
                 highest_index: to_js_number(damage.highest_index.max(recovered.applied.index)),
                 highest_term: to_js_number(damage.highest_term),
-                highest_term_vote: to_js_number(damage.highest_term_vote),
+                highest_term_vote: vote_to_js(damage.highest_term_vote),
                 known: damage.is_exact,
                 store_ahead: recovered.store_ahead,
             }),
@@ -168,7 +168,7 @@ impl From<DurableGroup> for EngineDurable {
     fn from(durable: DurableGroup) -> EngineDurable {
         EngineDurable {
             term: to_js_number(durable.hard_state.term),
-            vote: to_js_number(durable.hard_state.vote),
+            vote: vote_to_js(durable.hard_state.vote),
             commit: to_js_number(durable.hard_state.commit),
             first: to_js_number(durable.first_index),
             last: to_js_number(durable.last_index),
@@ -354,14 +354,8 @@ pub struct EngineSnapshot {
     pub time: f64,
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
-    pub conf_index: f64,
-    /// The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved.
-    pub conf: Uint8Array,
-    /// The key range is `start..end`. An empty bound is unbounded.
-    pub start: Uint8Array,
-    pub end: Uint8Array,
-    /// True if the range holds cluster metadata instead of client keys.
-    pub system: bool,
+    /// The encoded Raft configuration, if one was saved.
+    pub conf: Option<Uint8Array>,
 }
 
 impl From<SnapshotInfo> for EngineSnapshot {
@@ -374,11 +368,7 @@ impl From<SnapshotInfo> for EngineSnapshot {
             bytes: to_js_number(info.bytes),
             time: to_js_number(info.time),
             next_revision: to_js_number(info.next_revision),
-            conf_index: to_js_number(info.conf_index),
-            conf: Uint8Array::new(info.conf),
-            start: Uint8Array::new(info.key_range.start),
-            end: Uint8Array::new(info.key_range.end),
-            system: info.key_range.system,
+            conf: info.conf.map(|(_, conf)| Uint8Array::new(conf)),
         }
     }
 }

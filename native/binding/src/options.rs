@@ -7,21 +7,24 @@ use napi_derive::napi;
 
 use crate::convert::{Exception, Result, to_u64};
 
-/// The options of `Engine.open`. Sizes are in bytes. All fields are required. Their defaults are in
+/// The options of `Engine.open`. Sizes are in bytes. The defaults of required fields are in
 /// ts/storage/options.ts.
 #[napi(object)]
 pub struct EngineOptions {
     /// The data directory, created if missing.
     pub dir: String,
-    /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
-    /// initialized.
-    pub node_id: u32,
-    /// The unique id to give a new data directory, as 16 hexadecimal digits. An empty string
-    /// derives it from `entropy`.
-    pub directory_id: String,
-    /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. An empty string
-    /// accepts the stored value or, for a new directory, derives one from `entropy`.
-    pub bootstrap_id: String,
+    /// From 1 to 2^32 - 1. If absent, the id stored in the directory is accepted, which must
+    /// already be initialized.
+    #[napi(ts_type = "number | undefined")]
+    pub node_id: Option<u32>,
+    /// The unique id to give a new data directory, as 16 hexadecimal digits. Default: derived from
+    /// `entropy`.
+    #[napi(ts_type = "string | undefined")]
+    pub directory_id: Option<String>,
+    /// A hash of the cluster's name and initial members, as 32 hexadecimal digits. Default: the
+    /// stored value or, for a new directory, one derived from `entropy`.
+    #[napi(ts_type = "string | undefined")]
+    pub bootstrap_id: Option<String>,
     /// 64 random hexadecimal digits, new at each start. They seed the ids that the engine
     /// generates.
     pub entropy: String,
@@ -29,9 +32,9 @@ pub struct EngineOptions {
     /// all work through `Engine.step`.
     #[napi(ts_type = "'threads' | 'stepped'")]
     pub mode: String,
-    /// The name of an in-memory disk, for the simulator. An empty string selects the real file
-    /// system.
-    pub memory_disk: String,
+    /// The name of an in-memory disk, for the simulator. Default: the real file system.
+    #[napi(ts_type = "string | undefined")]
+    pub memory_disk: Option<String>,
     /// Whether to reject a directory that has no database yet, instead of creating one.
     pub must_exist: bool,
     /// Whether to record each start (an incarnation), so that peers can detect that the directory
@@ -84,14 +87,8 @@ fn config_error(text: String) -> Exception {
 impl EngineOptions {
     pub fn into_core(self) -> Result<Options> {
         let to_usize = |name: &str, value: f64| to_u64(name, value).map(|bytes| bytes as usize);
-        let bootstrap_id = match self.bootstrap_id.as_str() {
-            "" => None,
-            text => Some(parse_id(text).ok_or_else(|| {
-                config_error(format!(
-                    "bootstrapId must be 32 hexadecimal digits, got '{text}'"
-                ))
-            })?),
-        };
+        let directory_id = self.directory_id.map(|id| parse_hex("directoryId", &id));
+        let bootstrap_id = self.bootstrap_id.map(|id| parse_hex("bootstrapId", &id));
         let stepped = match self.mode.as_str() {
             "threads" => false,
             "stepped" => true,
@@ -114,11 +111,11 @@ impl EngineOptions {
         Ok(Options {
             dir: PathBuf::from(self.dir),
             node_id: self.node_id,
-            directory_id: parse_directory_id(&self.directory_id)?,
-            bootstrap_id,
-            entropy: parse_entropy(&self.entropy)?,
+            directory_id: directory_id.transpose()?.map(u64::from_be_bytes),
+            bootstrap_id: bootstrap_id.transpose()?,
+            entropy: parse_hex("entropy", &self.entropy)?,
             stepped,
-            memory_disk: (!self.memory_disk.is_empty()).then_some(self.memory_disk),
+            memory_disk: self.memory_disk,
             must_exist: self.must_exist,
             track_incarnations: self.track_incarnations,
             repair: self.repair,
@@ -143,15 +140,7 @@ impl EngineOptions {
     }
 }
 
-fn parse_directory_id(text: &str) -> Result<u64> {
-    if text.is_empty() {
-        // Zero makes the engine derive the id from `entropy`.
-        return Ok(0);
-    }
-    let directory_id = parse_id(text).map(u64::from_be_bytes);
-    directory_id.ok_or_else(|| config_error("directoryId must be 16 hexadecimal digits".to_owned()))
-}
-
-fn parse_entropy(text: &str) -> Result<[u8; 32]> {
-    parse_id(text).ok_or_else(|| config_error("entropy must be 64 hexadecimal digits".to_owned()))
+fn parse_hex<const N: usize>(name: &str, text: &str) -> Result<[u8; N]> {
+    let message = || format!("{name} must be {} hexadecimal digits, got '{text}'", 2 * N);
+    parse_id(text).ok_or_else(|| config_error(message()))
 }

@@ -21,6 +21,12 @@ pub fn put_u64(bytes: &mut [u8], offset: usize, number: u64) {
     bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
 }
 
+/// Decodes an optional id or time, which is stored as zeros if it is absent. `unwrap_or_default`
+/// encodes it.
+pub fn nonzero<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
 /// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
 /// item.
 pub(crate) fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -1,7 +1,7 @@
 //! A *record* is the encoding of one Raft log entry. The same bytes are stored on the leader's
 //! disk, sent over the network, stored on the follower's disk and applied to the state machine.
 //!
-//! `seal` fills in the header and checksum of a record. `parse` and `records` verify bytes from a
+//! `seal_payload` fills in the header and checksum of a record. `parse` and `records` verify bytes from a
 //! disk or a peer, and return views without copying. The leader computes the checksum once, and it
 //! is verified on every receipt and every disk read.
 //!
@@ -128,18 +128,6 @@ pub fn seal_payload(record: &mut [u8], payload_bytes: usize, header: &Header) {
     record[RECORD_HEADER_BYTES + payload_bytes..].fill(0);
     let checksum = crc32c::crc32c(&record[4..]);
     record[0..4].copy_from_slice(&checksum.to_le_bytes());
-}
-
-/// Like `seal_payload`, for a payload whose length is a multiple of `RECORD_ALIGN`, which is true
-/// of every `KIND_COMMANDS` payload. The first `RECORD_HEADER_BYTES` of `record` receive the
-/// header.
-pub fn seal(record: &mut [u8], header: &Header) {
-    assert!(
-        record.len() >= RECORD_HEADER_BYTES,
-        "a buffer of {} bytes is too small for a record header",
-        record.len()
-    );
-    seal_payload(record, record.len() - RECORD_HEADER_BYTES, header);
 }
 
 /// Builds a sealed record with a copy of `payload`.

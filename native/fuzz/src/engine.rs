@@ -79,7 +79,7 @@ fn sample_identities() -> Samples {
             node_id: 2,
             directory_id: 3,
             uninitialized: true,
-            origin_id: [4; 16],
+            origin_id: Some([4; 16]),
         }
         .encode()
         .into(),
@@ -89,7 +89,7 @@ fn sample_identities() -> Samples {
 fn sample_incarnations() -> Samples {
     let mut incarnations = Incarnations::default();
     (incarnations.membership_record, incarnations.rollback_reason) =
-        ("{}".into(), "an old copy".into());
+        ("{}".into(), Some("an old copy".into()));
     incarnations.begin(1);
     incarnations.begin(u64::MAX);
     vec![incarnations.encode()]

@@ -32,14 +32,15 @@ pub(crate) const FILE: Decoder =
 fn is_complete_snapshot(mut bytes: &[u8]) -> bool {
     let mut verifier = Verifier::new(Path::new(""), /* offset */ 0);
     while !bytes.is_empty() {
-        let length = part_bytes(bytes, verifier.header().is_none()).unwrap_or(usize::MAX);
+        let length = part_bytes(bytes, verifier.offset() == 0).unwrap_or(usize::MAX);
         let (part, remaining) = bytes.split_at(length.min(bytes.len()));
         let offset = verifier.offset();
         if let Err(error) = verifier.verify_part(part, &mut |_| true) {
             assert!(is_format_error(&error) && verifier.offset() == offset);
             return false;
         }
-        if let (0, Some(header)) = (offset, verifier.header()) {
+        if offset == 0 {
+            let (header, ..) = Header::decode(part, Path::new("")).unwrap();
             // Skip bytes 0..20 (magic, version, length, and the writer's chunk size limit, which
             // may differ from ours), and the last 8 (checksum and padding).
             let compared = 20..part.len() - 8;
@@ -97,7 +98,7 @@ fn samples() -> Samples {
     let header = Header {
         index: 5,
         next_revision: 9,
-        conf: "members".into(),
+        conf: Some((0, "members".into())),
         start: "a".into(),
         end: "z".into(),
         ..Header::default()

@@ -88,7 +88,7 @@ pub(crate) const ROWS: Target = &[
         || {
             // The log index of a Raft configuration, and its encoding.
             let configuration = (1, b"members".to_vec());
-            vec![LogBase::after(&AppliedPosition::default(), configuration).encode()]
+            vec![LogBase::after(&AppliedPosition::default(), Some(configuration)).encode()]
         },
         |bytes| {
             LogBase::decode(bytes)

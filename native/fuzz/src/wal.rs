@@ -17,6 +17,7 @@ use eraft_core::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 use eraft_core::wal::internals::{
     CheckpointedGroup, FrameScanner, GroupRepairState, IntactRange, Item, RepairState, Replayer,
     SalvageScan, Stage, items, parse_submission, recover_or_repair, segment_numbers, segment_path,
+    u32_at,
 };
 use eraft_core::wal::layout::*;
 use eraft_core::wal::{Base, Batch, Damage, HardState, WalError};
@@ -131,7 +132,7 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
 fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
     fix_leading_checksum(header);
-    let mut previous_checksum = get_u32(header, 48);
+    let mut previous_checksum = u32_at(header, 48);
     loop {
         let frame_header = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
         fix_checksum(frame_header, 68, previous_checksum);
@@ -162,7 +163,7 @@ fn sample_items() -> [Item<'static>; 6] {
             group,
             state: HardState {
                 term: 1,
-                vote: 2,
+                vote: std::num::NonZeroU64::new(2),
                 commit: 1,
             },
         },
@@ -213,9 +214,7 @@ fn build_segment(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
             segment: 1,
             sequence,
             synced_sequence: sequence - 1,
-            first_index: 0,
-            last_index: 0,
-            group: 0,
+            index_range: None,
             body_bytes: (items.len() + records.len()) as u32,
             items_bytes: items.len() as u32,
             previous_checksum: 0,
@@ -241,8 +240,6 @@ fn sample_repair_states() -> Samples {
             description: "torn".into(),
             ..Damage::default()
         },
-        term: 2,
-        vote: 3,
         base: Base::default(),
         conf: Some((4, "members".into())),
         repaired: false,
@@ -251,7 +248,10 @@ fn sample_repair_states() -> Samples {
         RepairState {
             stage: Stage::Planned,
             id: 5,
-            intact: IntactRange::default(),
+            intact: Some(IntactRange {
+                last_segment: 1,
+                ..IntactRange::default()
+            }),
             quarantined: vec![1, 2],
             groups: vec![group],
         }

@@ -106,7 +106,7 @@ test('after a power loss, every entry that was reported as durable is recovered'
       durableIndex = driver.storage.poll().durableSeq;
     }
     driver.storage.crash(seed);
-    assert.equal(driver.storage.poll().failureCode, 12); // ERAFT_CLOSED
+    assert.equal(driver.storage.failure()?.code, 'ERAFT_CLOSED');
     const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
     assert.ok(
       reopened.lastIndex >= durableIndex && reopened.lastIndex <= seed,
@@ -150,7 +150,7 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   driver.submit(putBatch({ a: '2' }));
   driver.storage.failOperation(1, 'error');
   runUntilIdle(driver.storage);
-  assert.equal(driver.storage.poll().failureCode, 48); // ERAFT_FAILED
+  assert.equal(driver.storage.failure()?.code, 'ERAFT_FAILED');
   assert.equal(driver.storage.poll().durableSeq, 1);
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(driver.storage.failure());
   assert.throws(() => driver.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
@@ -225,7 +225,7 @@ async function runAndTrace(seed: number): Promise<string> {
           driver.takeResults().length,
         ]),
       );
-      if (driver.storage.poll().failureCode !== 0) break;
+      if (driver.storage.poll().hasFailed) break;
       if (n === 20 && restarts === 1) driver.storage.failOperation(2, 'power-loss');
     }
     driver.storage.crash(seed + restarts);
@@ -253,11 +253,11 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   storage.stateMachine.apply(GROUP, 5, /* wantResults */ false, /* isUrgent */ true);
   assert.notEqual(storage.digest(GROUP).digest, before.digest);
 
-  storage.setCapacity(0);
+  setMemoryDiskCapacity('controls', 0);
   storage.stateMachine.flush();
   runUntilIdle(storage);
   assert.equal(storage.poll().diskFull, true);
-  setMemoryDiskCapacity('controls', -1); // Removes the limit.
+  setMemoryDiskCapacity('controls', undefined);
   storage.stateMachine.flush();
   runUntilIdle(storage);
   assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
@@ -267,14 +267,13 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
     goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'),
   );
   await driver.close();
-  assert.match(corruptMemoryDisk('controls', /* seed */ 1), /\/data\/log\/0000000000000001\.log/);
+  assert.match(corruptMemoryDisk('controls', /* seed */ 1) ?? '', /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
     StorageDriver.open(inMemoryOptions('controls', 2)),
     goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
   );
   deleteMemoryDisk('controls');
-  // The result describes the damage. It is empty, because the disk no longer exists.
-  assert.equal(corruptMemoryDisk('controls', /* seed */ 1), '');
+  assert.equal(corruptMemoryDisk('controls', /* seed */ 1), undefined);
 });
 
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
@@ -328,12 +327,12 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
 test('the disk is no longer reported as full after a replica removal has waited for space', async () => {
   const driver = await StorageDriver.open(inMemoryOptions('removal', 1));
   const { storage } = driver;
-  storage.setCapacity(0);
+  setMemoryDiskCapacity('removal', 0);
   storage.removeReplica(GROUP, /* replicaId */ 1, /* tag */ 1);
   runUntilIdle(storage);
   assert.equal(storage.poll().diskFull, true);
 
-  storage.setCapacity(-1);
+  setMemoryDiskCapacity('removal', undefined);
   storage.setNow(1_000);
   runUntilIdle(storage);
   assert.equal(driver.takeResponses()[0]?.status, 0);

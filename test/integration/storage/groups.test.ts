@@ -7,7 +7,7 @@ import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../../ts/proto/split-record.js';
-import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../../ts/storage/index.js';
+import {  RECORD_HEADER_BYTES, RECORD_KINDS } from '../../../ts/storage/index.js';
 import { encodeFramedBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../../support/storage.js';
 
 /** An encoded Raft configuration, which the storage engine treats as opaque bytes. */
@@ -90,9 +90,9 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.deepEqual([range?.start, range?.end, range?.system], [bytes(''), bytes('m'), false]);
   assert.deepEqual(stateMachine.keyRange(2)?.start, bytes('m'));
   // 'z' now belongs to the child, so a cached read from the parent misses.
-  assert.equal(stateMachine.getCached(GROUP, bytes('z'), new Uint8Array(8)), CACHED_READ.notInMemory);
+  assert.equal(stateMachine.getCached(GROUP, bytes('z'), new Uint8Array(8)).kind, 'miss');
   // A non-negative result is the length of the value.
-  assert.equal(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), 1);
+  assert.deepEqual(stateMachine.getCached(2, bytes('z'), new Uint8Array(8)), { kind: 'written', bytes: 1 });
   assert.deepEqual(
     [await readErrorCode(driver, GROUP, 'a'), await readErrorCode(driver, GROUP, 'z')],
     [undefined, 'ERAFT_WRONG_SHARD'],

@@ -5,7 +5,7 @@ import { COMMAND } from '../../../ts/proto/command-batch.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { encodeLockRequests, WANTS } from '../../../ts/proto/txn.js';
-import { attachStorage, CACHED_READ, LEASED_READ, type Storage } from '../../../ts/storage/index.js';
+import { attachStorage, type LeaseCheck, type Storage } from '../../../ts/storage/index.js';
 import { commandBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../../support/storage.js';
 
 const FOREVER = Number.POSITIVE_INFINITY;
@@ -18,7 +18,7 @@ async function open(t: TestContext): Promise<StorageDriver> {
   return driver;
 }
 
-function checkRead(storage: Storage, keys: string[]): number {
+function checkRead(storage: Storage, keys: string[]): LeaseCheck {
   const buffer = new ReadKeyBuffer();
   for (const key of keys) buffer.add(key);
   return storage.leases.checkRead(
@@ -31,10 +31,9 @@ function checkRead(storage: Storage, keys: string[]): number {
 function read(storage: Storage, ...keys: string[]): string[] {
   return keys.map((key) => {
     const out = Buffer.alloc(8);
-    const length = storage.stateMachine.getLeased(GROUP, Buffer.from(key), out);
-    assert.equal(checkRead(storage, [key]) === LEASED_READ.ready, length !== CACHED_READ.notInMemory);
-    if (length === CACHED_READ.notInMemory) return 'miss';
-    return length === CACHED_READ.absent ? 'absent' : out.toString('utf8', 0, length);
+    const lookup = storage.stateMachine.getLeased(GROUP, Buffer.from(key), out);
+    assert.equal(checkRead(storage, [key]).kind === 'ready', lookup.kind !== 'miss');
+    return lookup.kind === 'written' ? out.toString('utf8', 0, lookup.bytes) : lookup.kind;
   });
 }
 
@@ -60,7 +59,7 @@ test('an unapplied entry blocks only the keys that it writes, also after the lea
   driver.submit(putBatch({ a: '2' }), putBatch({ c: '2' }));
   storage.leases.start(GROUP, FOREVER, 0);
   assert.deepEqual(read(storage, 'a', 'b', 'c'), ['miss', '1', 'miss']);
-  assert.equal(checkRead(storage, ['b', 'a']), driver.lastIndex);
+  assert.deepEqual(checkRead(storage, ['b', 'a']), { kind: 'afterApplying', index: driver.lastIndex });
   await driver.writeAndApply();
   assert.deepEqual(read(storage, 'a', 'b', 'c'), ['2', '1', '2']);
 });
@@ -105,8 +104,8 @@ for (const cause of ['the horizon', 'an unapplied entry']) {
 test('a read that is malformed or has no keys is refused', async (t) => {
   const { storage } = await open(t);
   storage.leases.start(GROUP, FOREVER, 0);
-  assert.equal(storage.leases.checkRead(GROUP, new Uint8Array(3)), LEASED_READ.refused);
-  assert.equal(checkRead(storage, []), LEASED_READ.refused);
+  assert.equal(storage.leases.checkRead(GROUP, new Uint8Array(3)).kind, 'refused');
+  assert.equal(checkRead(storage, []).kind, 'refused');
 });
 
 test('all handles see a lease until the handle that started it is closed', async (t) => {

@@ -2,7 +2,7 @@
 // process exit may hang or crash.
 //
 // A directory's identity consists of its node id, its own random `directoryId`, and the `bootstrapId` of its cluster.
-// An empty `bootstrapId` option accepts the stored one, or generates one for a new directory.
+// Omitting the `bootstrapId` option accepts the stored one, or generates one for a new directory.
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -24,7 +24,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 
-const open = (dir: string, nodeId = 1, bootstrapId = ''): Promise<Storage> =>
+const open = (dir: string, nodeId = 1, bootstrapId?: string): Promise<Storage> =>
   openStorage({ dir, nodeId, bootstrapId, ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined });
 
 /**
@@ -43,7 +43,7 @@ async function runChild(dir: string, scenario: string): Promise<[number | null, 
 
 test('storage opens with default options, close() is idempotent, and later calls fail with ERAFT_CLOSED', async (t) => {
   const dir = makeTempDir(t);
-  const storage = await openStorage({ dir, nodeId: 1, bootstrapId: '', onProgress: () => undefined });
+  const storage = await openStorage({ dir, nodeId: 1,  onProgress: () => undefined });
   assert.deepEqual(
     [storage.identity.uninitialized, storage.identity.nodeId, storage.recoveredGroups().length],
     [true, 1, 0],
@@ -54,7 +54,7 @@ test('storage opens with default options, close() is idempotent, and later calls
   assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
   await Promise.all([storage.close(), storage.close()]);
   await storage.close();
-  assert.equal(storage.poll().failureCode, 12); // ERAFT_CLOSED
+  assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
   // The arguments of these calls do not matter.
   assert.throws(() => storage.stateMachine.appliedIndex(1), errorWithCode('ERAFT_CLOSED'));
@@ -125,7 +125,7 @@ test('opening fails for the directory of another node or cluster, and for a regu
 
 test('invalid options are rejected with the reason', async (t) => {
   const dir = makeTempDir(t);
-  const options = { dir, nodeId: 1, bootstrapId: '', ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined };
+  const options = { dir, nodeId: 1,  ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined };
   // A bootstrap id has 32 hex digits, and a WAL segment's size is a multiple of 4096.
   await assert.rejects(openStorage({ ...options, bootstrapId: 'abc' }), errorWithCode('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...options, segmentBytes: 5000 }), errorWithCode('ERAFT_CONFIG', /4096/));

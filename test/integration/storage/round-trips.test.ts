@@ -17,14 +17,13 @@ import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import {
-  CACHED_READ,
   RECORD_HEADER_BYTES,
   RECORD_INFO,
   RECORD_INFO_LENGTH,
   RECORD_KINDS,
 } from '../../../ts/storage/index.js';
 import {
-  encodeFramedBatch,
+  bytesWritten, encodeFramedBatch,
   fullScanRequest,
   GROUP,
   makeTempDir,
@@ -87,38 +86,30 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   const lastRecordOffset = records.length - driver.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
   assert.equal(driver.storage.log.inspectRecords(records, 0, records.length, out), 3);
+  const assertRejected = (bytes: Uint8Array, fields: Float64Array): void =>
+    assert.throws(() => driver.storage.log.inspectRecords(bytes, 0, bytes.length, fields), errorWithCode('ERAFT_BAD_REQUEST'));
   // Flip a bit at the start of the last record, further inside it, and at its end.
   for (const offset of [lastRecordOffset, lastRecordOffset + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
     damaged[offset] = (damaged[offset] ?? 0) ^ 4;
-    // An invalid record is reported as -1 minus its offset.
-    const result = driver.storage.log.inspectRecords(damaged, 0, damaged.length, out);
-    assert.equal(result, -1 - lastRecordOffset, `byte ${offset}`);
+    assertRejected(damaged, out);
   }
   // The input ends inside the second record, which consists of only a header.
-  assert.equal(
-    driver.storage.log.inspectRecords(records, 0, lastRecordOffset - 8, out),
-    -1 - (lastRecordOffset - RECORD_HEADER_BYTES),
-  );
-  const tooSmall = new Float64Array(2 * RECORD_INFO_LENGTH);
-  assert.throws(
-    () => driver.storage.log.inspectRecords(records, 0, records.length, tooSmall),
-    errorWithCode('ERAFT_BAD_REQUEST'),
-  );
+  assertRejected(records.subarray(0, lastRecordOffset - 8), out);
+  assertRejected(records, new Float64Array(2 * RECORD_INFO_LENGTH));
   await driver.close();
 });
 
-test('verifyBatch returns the command count of a valid batch, and an error code for an invalid one', async (t) => {
+test('verifyBatch returns the command count of a valid batch, and throws for an invalid one', async (t) => {
   const driver = await StorageDriver.open({ dir: makeTempDir(t) });
   const { log } = driver.storage;
   const batch = putBatch({ a: '1', b: '2' });
   const buffer = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
   assert.equal(log.verifyBatch(buffer, 8, 8 + batch.length), 2);
-  // This range includes the surrounding bytes, so it is invalid. Errors are returned as negated numeric codes.
-  const errorStatus = log.verifyBatch(buffer, 0, buffer.length);
-  assert.equal(errorCodeFromWire(-errorStatus), 'ERAFT_BAD_REQUEST');
+  // This range includes the surrounding bytes, so it is invalid.
+  assert.throws(() => log.verifyBatch(buffer, 0, buffer.length), errorWithCode('ERAFT_BAD_REQUEST'));
   const large = putBatch({ ['k'.repeat(5000)]: 'v' });
-  assert.equal(errorCodeFromWire(-log.verifyBatch(large, 0, large.length)), 'ERAFT_KEY_TOO_LARGE');
+  assert.throws(() => log.verifyBatch(large, 0, large.length), errorWithCode('ERAFT_KEY_TOO_LARGE'));
   await driver.close();
 });
 
@@ -143,7 +134,7 @@ test('invalid arguments are rejected without side effects', async (t) => {
   );
   assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), badRequest);
   assert.equal(driver.storage.poll().queuedBytes, 0);
-  assert.equal(driver.storage.poll().failureCode, 0);
+  assert.equal(driver.storage.poll().hasFailed, false);
   await driver.close();
 });
 
@@ -157,15 +148,12 @@ test('reads from memory return synchronously, and scans and log fetches return a
     encodeFramedBatch(8, encodeReadBatch('a')),
   ]);
   const out = new Uint8Array(4096);
-  // If the output is too small, read() returns the required size, negated.
-  const requiredBytes = -stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, 8), 0);
-  assert.ok(requiredBytes > 8);
-  assert.equal(
-    stateMachine.read(GROUP, requests, 0, requests.length, out.subarray(0, requiredBytes), 0),
-    requiredBytes,
-    'only the first response fits',
-  );
-  assert.ok(stateMachine.read(GROUP, requests, 0, requests.length, out, 16) > requiredBytes);
+  const readInto = (buffer: Uint8Array, start = 0) => stateMachine.read(GROUP, requests, 0, requests.length, buffer, start);
+  const refused = readInto(out.subarray(0, 8));
+  assert.ok(refused.kind === 'tooSmall' && refused.bytesNeeded > 8);
+  const { bytesNeeded } = refused;
+  assert.equal(bytesWritten(readInto(out.subarray(0, bytesNeeded))), bytesNeeded, 'only the first response fits');
+  assert.ok(bytesWritten(readInto(out, 16)) > bytesNeeded);
   // The first response starts at offset 16: its length (u32), its tag (u32), and then its bytes.
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
@@ -193,7 +181,8 @@ test('reads from memory return synchronously, and scans and log fetches return a
   log.fetch(GROUP, 1, 1, MiB, /* tag */ 23);
   const [fetched] = await driver.waitForResponses();
   const tail = new Uint8Array(4096);
-  const bytes = log.readTail(GROUP, 1, 1, MiB, tail, 0);
+  const bytes = bytesWritten(log.readTail(GROUP, 1, 1, MiB, tail, 0));
+  assert.equal(log.readTail(GROUP, 2, 2, MiB, tail, 0).kind, 'miss');
   assert.deepEqual(fetched?.bytes, tail.slice(0, bytes));
   log.fetch(GROUP, 2, 2, MiB, /* tag */ 24);
   const [outOfRange] = await driver.waitForResponses();
@@ -206,9 +195,9 @@ test('a cached read synchronously returns the value, reports a missing key, or r
   await driver.writeAndApply(putBatch({ a: '12345' }));
   const { stateMachine } = driver.storage;
   assert.equal(driver.getCached('a'), '12345');
-  assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)), CACHED_READ.absent);
-  // The required size, 5 bytes, is subtracted from the status.
-  assert.equal(stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4)), CACHED_READ.bufferTooSmall - 5);
+  assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)).kind, 'absent');
+  const tooSmall = stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4));
+  assert.deepEqual(tooSmall, { kind: 'tooSmall', bytesNeeded: 5 });
   await driver.close();
 });
 

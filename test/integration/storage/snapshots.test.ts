@@ -25,6 +25,7 @@ import {
   putBatch,
   SMALL_STORAGE_OPTIONS,
   StorageDriver,
+bytesWritten,
 } from '../../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 
@@ -112,7 +113,7 @@ async function openWithEntries(dir: string, entries: number): Promise<StorageDri
 test('a snapshot transfer resumes after the receiver restarts, and the installed state matches the sender', async (t) => {
   const leader = await openWithEntries(makeTempDir(t), 40);
   const snapshot = await createSnapshot(leader);
-  assert.deepEqual([snapshot.index, snapshot.term, snapshot.confIndex], [40, 1, 40]);
+  assert.deepEqual([snapshot.index, snapshot.term], [40, 1]);
   assert.ok(snapshot.chunks >= 3, `the test needs at least 3 chunks, but got ${snapshot.chunks}`);
   // Each of the 40 puts has used one revision.
   assert.equal(snapshot.nextRevision, 41);
@@ -307,7 +308,7 @@ test('in stepped mode, the same calls give the same snapshot in the same number 
     storage.snapshots.create(GROUP, 1);
     const out = new Uint8Array(4096);
     let steps = 0;
-    while (storage.takeResponses(out, 0) === 0) {
+    while (bytesWritten(storage.takeResponses(out, 0)) === 0) {
       assert.equal(storage.step(), true);
       steps++;
     }

@@ -79,7 +79,7 @@ test('a closed handle gets no onProgress calls, and the remaining handles see ER
   closed = true;
   await other.close();
   await driver.close();
-  await third.waitUntil(() => third.storage.poll().failureCode !== 0);
+  await third.waitUntil(() => third.storage.poll().hasFailed);
   assert.equal(third.storage.failure()?.code, 'ERAFT_CLOSED');
   assert.equal(callsAfterClose, 0);
 });

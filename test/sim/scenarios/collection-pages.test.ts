@@ -42,8 +42,8 @@ async function countPages(harness: ShardedHarness): Promise<Record<string, numbe
 function unreferencedBytes(harness: ShardedHarness, node: number, group: number): Promise<number> {
   const { tags } = harness.sim.node(node).multiRaft ?? assert.fail();
   const response = new Promise<number>((resolve) => {
-    const tag = tags.register((status, bytes, start, end) =>
-      resolve(status === 0 ? Buffer.from(bytes.subarray(start, end)).readUInt32LE() : Number.NaN),
+    const tag = tags.register((error, bytes, start, end) =>
+      resolve(error === undefined ? Buffer.from(bytes.subarray(start, end)).readUInt32LE() : Number.NaN),
     );
     stateMachineOf(harness, node).findUnreferencedPages(group, tag, new Uint8Array());
   });
@@ -110,10 +110,10 @@ test('a collection that is created between the search and the deletion keeps its
   searches.mockImplementationOnce((group: number, tag: number, cursor: Uint8Array) => {
     const handler = register.mock.calls.at(-1)?.arguments[0] ?? assert.fail();
     tags.release(tag);
-    const delayingTag = tags.register((status, bytes, start, end) => {
+    const delayingTag = tags.register((error, bytes, start, end) => {
       const response = Buffer.from(bytes.subarray(start, end));
       assert.ok(response.readUInt32LE() > 40 * KiB);
-      deliver = () => handler(status, response, 0, response.length);
+      deliver = () => handler(error, response, 0, response.length);
     });
     find(group, delayingTag, cursor);
   });

@@ -1,7 +1,7 @@
 // Consistency checks. `alter` changes the value 'b' of a key to 'c' on one replica, without a log entry.
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
-import { ERRORS } from '../../../ts/base/errors.js';
+import { EraftError } from '../../../ts/base/errors.js';
 import type { ShardCheck } from '../../../ts/client/admin/cluster.js';
 import { diagnose } from '../../../ts/doctor/diagnose.js';
 import { revisionProbeFrame } from '../../../ts/kv/revision-probe.js';
@@ -444,7 +444,7 @@ test('a digest continues after the storage engine was too busy for one of its st
   const { storage, multiRaft } = harness.sim.node(3);
   assert.ok(storage !== null && multiRaft !== null);
   const refuse = (_group: number, tag: number): void =>
-    multiRaft.tags.release(tag)?.(ERRORS.ERAFT_OVERLOADED.wire, NO_KEY, 0, 0);
+    multiRaft.tags.release(tag)?.(new EraftError('ERAFT_OVERLOADED', 'injected'), NO_KEY, 0, 0);
   mock.method(storage.snapshots, 'advanceDigest', refuse, { times: 2 });
   assert.deepEqual(await check(harness), ['1 consistent']);
 });

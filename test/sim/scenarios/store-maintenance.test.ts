@@ -87,7 +87,7 @@ test('expired keys whose deletion was lost are deleted by the next sweep', async
   const { tags } = harness.sim.node(1).multiRaft ?? assert.fail();
   const findExpired = stateMachine.findExpired.bind(stateMachine);
   const lostBatches = new Set<string>();
-  const loseBatch: ResponseHandler = (_status, bytes, start, end) => {
+  const loseBatch: ResponseHandler = (_error, bytes, start, end) => {
     if (end > start) lostBatches.add(bytes.subarray(start, end).join());
   };
   // The results of two extra searches are never proposed.

@@ -94,12 +94,11 @@ test('log repair waits while the disk is full, and finishes when space is availa
   await sim.node(damaged).stop();
   assert.notEqual(sim.node(damaged).injectBitRot(1), '');
   await sim.start(damaged);
-  const { storage } = sim.node(damaged);
-  storage?.setCapacity(1); // A capacity of one byte: the disk is full.
+  sim.node(damaged).limitCapacity(1); // A capacity of one byte: the disk is full.
   sim.run(10_000);
   assert.equal(sim.node(damaged).failure, null);
   assertMentions(statusProblem(sim, damaged), corruptionOf(sim, damaged));
-  storage?.setCapacity(-1); // No limit.
+  sim.node(damaged).limitCapacity(-1); // No limit.
   sim.runUntil(() => statusProblem(sim, damaged) === '', 'log repair to finish');
 });
 

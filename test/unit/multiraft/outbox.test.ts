@@ -3,6 +3,7 @@
 // asynchronous disk read (`fetch`).
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { EraftError } from '../../../ts/base/errors.js';
 import { type AppendSource, Outbox } from '../../../ts/multiraft/peers/outbox.js';
 import { RequestTags } from '../../../ts/multiraft/request-tags.js';
 import { decodeRaftFrame, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
@@ -42,15 +43,13 @@ class Fixture {
       },
     };
     const log = {
-      // Returns the number of bytes copied, 0 if the entries are not in memory, or minus the required size if `out` is
-      // too small.
       readTail: (_: number, from: number, to: number, __: number, out: Uint8Array, at: number) => {
-        if (from < this.firstIndexInMemory) return 0;
+        if (from < this.firstIndexInMemory) return { kind: 'miss' };
         const bytes = this.bytes(from, to);
-        if (out.length - at < bytes.length) return -bytes.length;
+        if (out.length - at < bytes.length) return { kind: 'tooSmall', bytesNeeded: bytes.length };
         this.memoryReads++;
         out.set(bytes, at);
-        return bytes.length;
+        return { kind: 'written', bytes: bytes.length };
       },
       fetch: (_: number, from: number, to: number, __: number, tag: number) =>
         this.pendingFetches.push({ from, to, tag }),
@@ -75,12 +74,12 @@ class Fixture {
     return out;
   }
 
-  /** Completes the oldest disk read. A `status` other than zero is an error code. */
-  completeFetch(status = 0): void {
+  /** Completes the oldest disk read. */
+  completeFetch(error?: EraftError): void {
     const { from, to, tag } = this.pendingFetches.shift() ?? { from: 0, to: 0, tag: 0 };
     const bytes = this.bytes(from, to);
-    // `release` returns the read's callback, which takes the status, a buffer and the range of the data in it.
-    this.tags.release(tag)?.(status, bytes, 0, bytes.length);
+    // `release` returns the read's callback, which takes an error, a buffer and the range of the data in it.
+    this.tags.release(tag)?.(error, bytes, 0, bytes.length);
   }
 
   #send(to: number, frame: Uint8Array, tail: Uint8Array[]): boolean {
@@ -160,7 +159,7 @@ test('if a disk read fails or leadership ends during it, the appends are dropped
     fixture.firstIndexInMemory = 5;
     fixture.outbox.add(fixture.source, [append(2, 1, 2), append(2, 5, 6)]);
     fixture.mayStillSend = failure === 'disk error';
-    fixture.completeFetch(failure === 'disk error' ? /* ERAFT_IO */ 45 : 0);
+    fixture.completeFetch(failure === 'disk error' ? new EraftError('ERAFT_IO', 'injected') : undefined);
     fixture.outbox.flush();
     assert.deepEqual([fixture.sent, fixture.failedPeers], [[], [2]]);
     fixture.mayStillSend = true;

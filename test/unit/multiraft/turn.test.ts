@@ -187,15 +187,14 @@ test('a leader executes each committed entry once and immediately, and applies e
 
 test('pending requests have distinct tags, and each callback runs once, even if the request is abandoned', () => {
   const tags = new RequestTags();
-  const results: number[] = [];
+  const results: unknown[] = [];
   const first = tags.register(() => results.push(1));
-  const second = tags.register((status) => results.push(status));
+  const second = tags.register((error) => results.push(error?.code));
   assert.notEqual(first, second);
-  tags.release(first)?.(0, new Uint8Array(0), 0, 0);
+  tags.release(first)?.(undefined, new Uint8Array(0), 0, 0);
   assert.equal(tags.release(first), undefined);
-  // 12 is the numeric code of ERAFT_CLOSED.
-  tags.failAll(12, 'closed');
-  assert.deepEqual([results, tags.count], [[1, 12], 0]);
+  tags.failAll(new EraftError('ERAFT_CLOSED', 'closed'));
+  assert.deepEqual([results, tags.count], [[1, 'ERAFT_CLOSED'], 0]);
 });
 
 test('each deadline fires once, not early and at most about one tick late', () => {

@@ -47,10 +47,9 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
   try {
     await withClient(flags, io, (client) => download(client, target, io));
     const { inspectBackup } = await import('../../storage/offline-tools.js');
-    const { snapshots, missingRanges } = await inspectBackup(target.partialPath);
-    // `missingRanges` describes the key ranges that no snapshot in the backup covers.
-    if (missingRanges !== '')
-      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missingRanges}`);
+    const { snapshots, defect } = await inspectBackup(target.partialPath);
+    if (defect !== undefined)
+      throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${defect}`);
     commitBackupFile(target);
     await write(io.stdout, `${target.path}: ${formatBackupSummary(snapshots)}; verified\n`);
     return EXIT.ok;

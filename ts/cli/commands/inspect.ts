@@ -29,8 +29,8 @@ function formatFields(fields: readonly Field[], indent = ''): string {
 }
 
 /** Formats the members of a hex-encoded Raft configuration, each with its node id and directory id. */
-function formatMembers(confHex: string): string {
-  if (confHex === '') return 'not recorded';
+function formatMembers(confHex: string | undefined): string {
+  if (confHex === undefined) return 'not recorded';
   const labels = [...decodeGroupConf(Buffer.from(confHex, 'hex')).members].map(
     ([id, { directoryId, role }]) =>
       `node ${nodeOf(id)} (directory id ${directoryId ?? 'not recorded'}${(role & ROLE.voter) === 0 ? ', non-voting' : ''})`,
@@ -39,8 +39,8 @@ function formatMembers(confHex: string): string {
 }
 
 /** Formats the feature level that is stored in a hex-encoded configuration. */
-function formatFeatureLevel(confHex: string): string {
-  return confHex === '' ? 'not recorded' : String(decodeGroupConf(Buffer.from(confHex, 'hex')).level.number);
+function formatFeatureLevel(confHex: string | undefined): string {
+  return confHex === undefined ? 'not recorded' : String(decodeGroupConf(Buffer.from(confHex, 'hex')).level.number);
 }
 
 /**
@@ -70,14 +70,14 @@ function rangeFields({ group, start, end, system }: InspectedSnapshot): Field[] 
   ];
 }
 
-function formatBackup({ snapshots, missingRanges }: InspectedBackup): string {
+function formatBackup({ snapshots, defect }: InspectedBackup): string {
   const { count, keys, bytes, revision } = backupTotals(snapshots);
   const header = formatFields([
     ['backup', `${formatCount(count, 'shard')}, ${formatCount(bytes, 'byte')}`],
     ...createdFields(snapshots[0]),
     ['keys', keys],
     ['revision', revision],
-    ...incompleteFields(missingRanges),
+    ...incompleteFields(defect),
   ]);
   return `${header}${snapshots.map((snapshot) => `  snapshot:\n${formatFields(snapshotFields(snapshot), '    ')}`).join('')}`;
 }
@@ -86,9 +86,8 @@ function createdFields(snapshot: InspectedSnapshot | undefined): Field[] {
   return snapshot?.createdAtMs === undefined ? [] : [['created', new Date(snapshot.createdAtMs).toISOString()]];
 }
 
-/** @param missingRanges - A description of the key ranges that the file lacks. Empty if it is complete. */
-function incompleteFields(missingRanges = ''): Field[] {
-  return missingRanges === '' ? [] : [['INCOMPLETE', `cannot be restored: ${missingRanges}`]];
+function incompleteFields(defect: string | undefined): Field[] {
+  return defect === undefined ? [] : [['INCOMPLETE', `cannot be restored: ${defect}`]];
 }
 
 /** `sessions` counts the client sessions, with which the group detects retried writes. */
@@ -97,7 +96,7 @@ function snapshotFields(snapshot: InspectedSnapshot): Field[] {
     ['snapshot', snapshot.id],
     ...rangeFields(snapshot),
     ['format', snapshot.version],
-    ['cluster', snapshot.cluster || 'no id assigned yet'],
+    ['cluster', snapshot.cluster ?? 'no id assigned yet'],
     ['bootstrap id', snapshot.bootstrapId],
     ['index, term', `${snapshot.index}, ${snapshot.term}`],
     ['revision', snapshot.revision],
@@ -117,13 +116,13 @@ function formatLog(log: InspectedLog, indent: string): string {
     formatFields(
       [
         ['group', group.group],
-        ['term, vote', `${group.term}, ${group.vote === 0 ? 'none' : group.vote}`],
+        ['term, vote', `${group.term}, ${group.vote ?? 'none'}`],
         ['commit (known)', group.commit],
         ['entries', `${group.compactedIndex + 1} to ${group.lastIndex}, ${formatCount(group.recordBytes, 'byte')}`],
         ['last term', group.lastTerm],
         ['next revision', group.nextRevision],
-        ['members', formatMembers(group.conf ?? '')],
-        ['feature level', formatFeatureLevel(group.conf ?? '')],
+        ['members', formatMembers(group.conf)],
+        ['feature level', formatFeatureLevel(group.conf)],
       ],
       `${indent}  `,
     ),
@@ -138,7 +137,7 @@ function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
     formatFields(
       [
         ['group', group.group],
-        ['cluster', group.cluster || 'no id assigned yet'],
+        ['cluster', group.cluster ?? 'no id assigned yet'],
         ['index, term', `${group.index}, ${group.term}`],
         ['revision', group.revision],
         ['keys, sessions', `${group.keys}, ${group.sessions}`],
@@ -154,8 +153,8 @@ function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
  * The archive of a rebuilt replica holds one shard by design. Only its directory distinguishes it from a backup that
  * has lost its other shards.
  */
-function coverageFields(path: string, missingRanges = ''): Field[] {
-  if (missingRanges === '' || basename(dirname(path)) !== 'diverged') return incompleteFields(missingRanges);
+function coverageFields(path: string, defect: string | undefined): Field[] {
+  if (defect === undefined || basename(dirname(path)) !== 'diverged') return incompleteFields(defect);
   return [['archive', 'the old data of one rebuilt replica; eraft restore needs a backup of all shards']];
 }
 
@@ -165,7 +164,7 @@ function formatInspected(result: InspectionResult, path: string): string {
     return formatFields([
       ...snapshotFields(result),
       ...createdFields(result),
-      ...coverageFields(path, result.missingRanges),
+      ...coverageFields(path, result.defect),
     ]);
   if (result.kind === 'backup') return formatBackup(result);
   if (result.kind === 'log') return formatLog(result, '');

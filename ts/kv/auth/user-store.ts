@@ -85,8 +85,8 @@ export class UserStore {
     return new Promise((resolve, reject) => {
       // The tag is a request id: the storage engine's asynchronous response is passed to this callback. Status 0 is
       // success.
-      const tag = tags.register((status, bytes, start, end) => {
-        if (status === 0) resolve(copySlice(bytes, start, end - start));
+      const tag = tags.register((error, bytes, start, end) => {
+        if (error === undefined) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);

@@ -2,7 +2,7 @@
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { copySlice } from '../../proto/table-reader.js';
-import { LEASED_READ, type LeaseStore } from '../../storage/index.js';
+import type { LeaseStore } from '../../storage/index.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 
@@ -61,10 +61,10 @@ export class LeasedReads {
     if (pending.isLeaderOnly && !isLeader) return 'leader';
     replica.lease.request();
     if (!replica.lease.isHeld) return 'leader';
-    const index = this.#leases.checkRead(replica.groupId, frameBody(frame));
-    if (index === LEASED_READ.ready) return 'ready';
+    const check = this.#leases.checkRead(replica.groupId, frameBody(frame));
+    if (check.kind === 'ready') return 'ready';
     // Only the leader knows whether an entry after this replica's commit index is committed.
-    if (isLeader || index === LEASED_READ.refused || index > replica.commitIndex) return 'leader';
+    if (isLeader || check.kind === 'refused' || check.index > replica.commitIndex) return 'leader';
     return this.#hasWaited.has(pending) ? 'leader' : 'wait';
   }
 

@@ -1,4 +1,4 @@
-import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
@@ -146,13 +146,12 @@ export class ReadExecutor {
    * refers to the callback.
    */
   registerCompletion(pending: PendingRequest, round: ReadRound): number {
-    return this.#deps.tags.register((status, bytes, start, end) => {
+    return this.#deps.tags.register((error, bytes, start, end) => {
       const body = this.#bodiesForRetry.size === 0 ? undefined : this.#bodiesForRetry.get(pending);
       if (body !== undefined) this.#bodiesForRetry.delete(pending);
       const isLarge = end - start > SMALL_RESPONSE_BYTES;
-      // A non-zero status is an error, whose response is always small.
-      const fits = status !== 0 || canAccept(pending.sink, isLarge);
-      if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, status, bytes, start, end);
+      const fits = error !== undefined || canAccept(pending.sink, isLarge);
+      if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, error, bytes, start, end);
       else {
         this.#onAsyncDone(pending);
         const tag = this.registerCompletion(pending, round);
@@ -184,17 +183,16 @@ export class ReadExecutor {
     pending: PendingRequest,
     round: ReadRound,
     kind: number,
-    status: number,
+    error: EraftError | undefined,
     bytes: Uint8Array,
     start: number,
     end: number,
   ): void {
     this.#onAsyncDone(pending);
-    if (status !== 0) {
-      const message = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
+    if (error !== undefined) {
       if (round.isInvalid)
         pending.rejectNotLeader(); // the storage error is meaningless if the replica is gone
-      else pending.reject(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
+      else pending.reject(error);
       return;
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, /* deadlineMs */ 0);
@@ -315,8 +313,7 @@ export class ReadExecutor {
 
   /**
    * Executes the round's reads up to the offset `end`, and responds to them. Requests and results both start with a u32
-   * length and a u32 tag. The engine returns the number of bytes written, or the negated required size if the output
-   * buffer is too small. An empty result means that the read continues on a read thread.
+   * length and a u32 tag. An empty result means that the read continues on a read thread.
    */
   #executeRun(round: ReadRound, end: number, isUnparked: boolean): void {
     const { stateMachine, tags } = this.#deps;
@@ -325,15 +322,16 @@ export class ReadExecutor {
     const buffer = this.#isRunSmallOnly
       ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES)
       : this.#output;
-    let written = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
-    if (written < 0 && this.#isRunSmallOnly) {
+    let result = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
+    if (result.kind === 'tooSmall' && this.#isRunSmallOnly) {
       this.#parkNextRead(round, /* isLarge */ true);
       return;
     }
-    while (written < 0) {
-      this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET - written));
-      written = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
+    while (result.kind === 'tooSmall') {
+      this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET + result.bytesNeeded));
+      result = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
     }
+    const written = result.bytes;
     if (isUnparked) this.#unparkedTurnBytesLeft -= written;
     else this.#turnBytesLeft -= written;
     const output = this.#output;
@@ -355,7 +353,7 @@ export class ReadExecutor {
       } else {
         // Releasing a tag returns the callback that was registered for it.
         const complete = tags.release(u32At(output, offset + 4));
-        complete?.(/* status */ 0, output, start, start + length);
+        complete?.(/* error */ undefined, output, start, start + length);
       }
       offset += paddedReadBytes(length);
     }
@@ -373,13 +371,13 @@ export class ReadExecutor {
     const { stateMachine, tags } = this.#deps;
     this.#asyncReads.push(pending);
     this.#scansInFlight += 1;
-    const tag = tags.register((status, bytes, start, end) => {
+    const tag = tags.register((error, bytes, start, end) => {
       this.#onAsyncDone(pending);
       this.#scansInFlight -= 1;
-      const isSnapshotMissing = errorCodeFromWire(status) === 'ERAFT_SNAPSHOT_LOST';
+      const isSnapshotMissing = error?.code === 'ERAFT_SNAPSHOT_LOST';
       // `onSnapshotMissing` returns true if it has taken over the request.
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
-      this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
+      this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, error, bytes, start, end);
     });
     // A watch reads a page of recent changes, which is scheduled like a scan.
     if (pending.isWatch) stateMachine.readChanges(round.replica.groupId, tag, body);

@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
-import { type LogStore, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
+import { type LogStore, type Lookup, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
 
 /** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
 const LOG_BYTES_MAX = 1024 * 1024;
@@ -75,19 +75,17 @@ export class UnappliedWrites {
 
   /** Returns undefined if the next record is not in memory, or would exceed `LOG_BYTES_MAX`. */
   #readRecords(to: number): Uint8Array | undefined {
-    const readInto = (out: Uint8Array): number =>
+    const readInto = (out: Uint8Array): Lookup =>
       this.#log.readTail(this.#groupId, this.#lastIndex + 1, to, LOG_BYTES_MAX, out, /* outStart */ 0);
     let buffer = Buffer.allocUnsafeSlow(READ_BYTES);
-    let bytes = readInto(buffer);
-    // If the buffer is too small, the log returns the negated size that it needs.
-    if (Math.abs(bytes) > this.#bytesLeft) return undefined;
-    if (bytes < 0) {
-      buffer = Buffer.allocUnsafeSlow(-bytes);
-      bytes = readInto(buffer);
+    let read = readInto(buffer);
+    if (read.kind === 'tooSmall' && read.bytesNeeded <= this.#bytesLeft) {
+      buffer = Buffer.allocUnsafeSlow(read.bytesNeeded);
+      read = readInto(buffer);
     }
-    if (bytes <= 0) return undefined;
-    this.#bytesLeft -= bytes;
-    return buffer.subarray(0, bytes);
+    if (read.kind !== 'written' || read.bytes > this.#bytesLeft) return undefined;
+    this.#bytesLeft -= read.bytes;
+    return buffer.subarray(0, read.bytes);
   }
 
   #addBatch(batch: Uint8Array): boolean {

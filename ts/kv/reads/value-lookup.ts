@@ -1,7 +1,7 @@
 // The synchronous read of one key, for the node's own thread and for an application whose node runs in a worker.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { CACHED_READ, type StateMachine } from '../../storage/index.js';
+import type { Lookup, StateMachine } from '../../storage/index.js';
 
 /** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
 export type CachedValue = OwnedBytes | undefined | null;
@@ -39,17 +39,16 @@ export class ValueLookup {
 
   /** Reads the selected key: linearizably under the group's read lease, or else from the locally applied state. */
   read(group: number, needsLease: boolean): CachedValue {
-    let length = this.#readIntoBuffer(group, needsLease);
-    if (length <= CACHED_READ.bufferTooSmall) {
-      this.#valueBuffer = new Uint8Array(CACHED_READ.bufferTooSmall - length);
-      length = this.#readIntoBuffer(group, needsLease);
+    let lookup = this.#readIntoBuffer(group, needsLease);
+    if (lookup.kind === 'tooSmall') {
+      this.#valueBuffer = new Uint8Array(lookup.bytesNeeded);
+      lookup = this.#readIntoBuffer(group, needsLease);
     }
-    if (length === CACHED_READ.absent) return undefined;
-    return length < 0 ? null : this.#valueBuffer.slice(0, length);
-  }
+    if (lookup.kind === 'written') return this.#valueBuffer.slice(0, lookup.bytes);
+    return lookup.kind === 'absent' ? undefined : null;
+    }
 
-  /** Returns the value's length, or a code. If it needs n bytes, the code is `CACHED_READ.bufferTooSmall - n`. */
-  #readIntoBuffer(group: number, needsLease: boolean): number {
+    #readIntoBuffer(group: number, needsLease: boolean): Lookup {
     return needsLease
       ? this.#stateMachine.getLeased(group, this.#key, this.#valueBuffer)
       : this.#stateMachine.getCached(group, this.#key, this.#valueBuffer);

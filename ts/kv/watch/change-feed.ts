@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.js';
-import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { BufferPool } from '../../multiraft/log/staging.js';
@@ -195,16 +195,10 @@ export class ChangeFeed {
     const { stateMachine, tags } = this.#deps;
     this.#isScanning = true;
     this.#scanCount += 1;
-    // `tag` identifies this callback to the storage engine. A non-zero status is an error code, and `body` is then the
-    // error message.
-    const tag = tags.register((status, bytes, start, end) => {
-      const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
-      if (status === 0) this.#onScannedPage(body, position, applied);
-      else
-        this.#fail(
-          this.#watchers.atPosition(position),
-          new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', `${body}`),
-        );
+    const tag = tags.register((error, bytes, start, end) => {
+    const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
+    if (error === undefined) this.#onScannedPage(body, position, applied);
+    else this.#fail(this.#watchers.atPosition(position), error);
       this.#isScanning = false;
       this.#scanChanges();
     });

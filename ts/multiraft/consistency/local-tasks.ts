@@ -2,11 +2,10 @@
 // replica's state at a given log index, and an *archive*, which saves that state in a file for the operator before the
 // replica is rebuilt.
 import { type Clock, type Timer, withErrorHandler } from '../../base/clock.js';
-import { ERRORS } from '../../base/errors.js';
 import { type ReplicaTaskReport, type ReplicaTaskRequest, TASK_TEXT_LENGTH_MAX } from '../../proto/control-messages.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Replica } from '../replica.js';
-import type { RequestTags } from '../request-tags.js';
+import type { RequestTags, ResponseHandler } from '../request-tags.js';
 import type { Scheduler } from '../scheduler.js';
 
 /**
@@ -103,7 +102,9 @@ export class LocalTasks {
 
   #archive(task: Task): void {
     task.state = 'archiving';
-    const tag = this.#tagFor((outcome) => this.#finish(task, outcome));
+    const tag = this.#options.tags.register((...response) => {
+      if (!this.#isStopped) this.#finish(task, outcomeOf(...response));
+    });
     this.#options.snapshots.archive(task.request.group, tag);
   }
 
@@ -135,11 +136,12 @@ export class LocalTasks {
     if (task === undefined) return;
     const startedAt = this.#clock.now();
     this.#stepStartedAt = startedAt;
-    const tag = this.#tagFor((outcome, status) => {
-      this.#stepStartedAt = undefined;
-      // An empty result means that more steps remain. A failed step has no result. An overloaded storage engine has
-      // not started the step, so the digest is still valid.
-      if (outcome.result !== '' && status !== ERRORS.ERAFT_OVERLOADED.wire) this.#finish(task, outcome);
+    const tag = this.#options.tags.register((error, bytes, start, end) => {
+    if (this.#isStopped) return;
+    this.#stepStartedAt = undefined;
+    // Only the last step has a payload. An overloaded engine has not started the step, so the digest is still valid.
+    const isFinished = error === undefined ? end > start : error.code !== 'ERAFT_OVERLOADED';
+    if (isFinished) this.#finish(task, outcomeOf(error, bytes, start, end));
       this.#beginPause(this.#clock.now() - startedAt);
     });
     this.#options.snapshots.advanceDigest(task.request.group, tag);
@@ -179,11 +181,11 @@ export class LocalTasks {
     task.state = 'finished';
   }
 
-  /** Returns the tag for a storage request whose response, or error message, is text. */
-  #tagFor(done: (outcome: Pick<ReplicaTaskReport, 'result' | 'problem'>, status: number) => void): number {
-    return this.#options.tags.register((status, bytes, start, end) => {
-      const text = Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX);
-      if (!this.#isStopped) done(status === 0 ? { result: text } : { problem: text }, status);
-    });
   }
-}
+
+  /** Converts a storage response whose payload is text. */
+  function outcomeOf(...[error, bytes, start, end]: Parameters<ResponseHandler>): Pick<ReplicaTaskReport, 'result' | 'problem'> {
+    if (error !== undefined) return { problem: error.message.slice(0, TASK_TEXT_LENGTH_MAX) };
+    return { result: Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX) };
+  }
+  

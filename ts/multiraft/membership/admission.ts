@@ -112,8 +112,7 @@ export class Admission {
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId);
-    this.#persistence = new MembershipPersistence({
+    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId) ?? ''; this.#persistence = new MembershipPersistence({
       metaGroupId,
       log: storage.log,
       clock,
@@ -213,7 +212,7 @@ export class Admission {
   loadClusterId(): void {
     const { membership } = this;
     if (membership.clusterId !== '') return;
-    membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
+    membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId) ?? '';
     if (membership.clusterId === '') return;
     this.#options.logger.info('learned the cluster id', { node: this.#options.nodeId, cluster: membership.clusterId });
     this.#options.network.announce();
@@ -259,8 +258,7 @@ export class Admission {
    * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with what this node
    * knows about the members. If `conf` is empty, returns this node's own configuration.
    */
-  #confForSnapshot(conf: Uint8Array): Uint8Array {
-    return conf.length === 0 ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
+  #confForSnapshot(conf: Uint8Array | undefined): Uint8Array { return conf === undefined ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
   }
 
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */

@@ -7,7 +7,7 @@ import {
 } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Append, Message, ReplicaId } from '../../raft/messages.js';
-import type { LogStore } from '../../storage/index.js';
+import type { LogStore, Lookup } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { RequestTags } from '../request-tags.js';
 
@@ -171,27 +171,26 @@ export class Outbox {
     if (lastRead !== null && lastRead.group === group && lastRead.from === firstIndex && lastRead.to === lastIndex)
       return lastRead.bytes;
     for (;;) {
-      const count = this.#copyToArena(source, firstIndex, lastIndex);
-      if (count === 0) return null;
-      if (count > 0) {
-        const bytes = this.#arena.subarray(this.#arenaUsed, this.#arenaUsed + count);
-        this.#arenaUsed += count;
+      const copied = this.#copyToArena(source, firstIndex, lastIndex);
+      if (copied.kind === 'written') {
+        const bytes = this.#arena.subarray(this.#arenaUsed, this.#arenaUsed + copied.bytes);
+        this.#arenaUsed += copied.bytes;
         this.#lastRead = { group, from: firstIndex, to: lastIndex, bytes };
         return bytes;
       }
-      this.#arena = new Uint8Array(Math.max(ARENA_BYTES, -count));
+      if (copied.kind !== 'tooSmall') return null;
+      this.#arena = new Uint8Array(Math.max(ARENA_BYTES, copied.bytesNeeded));
       this.#arenaUsed = 0;
     }
   }
 
-  /** Returns the number of bytes copied, zero if the records are not in memory, or the negated size if they do not fit. */
-  #copyToArena(source: AppendSource, first: number, last: number): number {
+  #copyToArena(source: AppendSource, first: number, last: number): Lookup {
     const records = source.submittedRecords(first, last);
     if (records === undefined)
       return this.#log.readTail(source.groupId, first, last, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
-    if (this.#arenaUsed + records.length > this.#arena.length) return -records.length;
+    if (this.#arenaUsed + records.length > this.#arena.length) return { kind: 'tooSmall', bytesNeeded: records.length };
     this.#arena.set(records, this.#arenaUsed);
-    return records.length;
+    return { kind: 'written', bytes: records.length };
   }
 
   #returnToPool(buffers: readonly Uint8Array[]): void {
@@ -209,10 +208,9 @@ export class Outbox {
     const laterAppends = queue.awaitingDisk.get(source) ?? [];
     queue.awaitingDisk.set(source, laterAppends);
     const epoch = source.epoch;
-    const tag = this.#tags.register((status, buffer, start, end) => {
+    const tag = this.#tags.register((error, buffer, start, end) => {
       queue.awaitingDisk.delete(source);
-      // A non-zero status is a read error.
-      if (status !== 0 || !source.mayStillSend(append, epoch)) {
+      if (error !== undefined || !source.mayStillSend(append, epoch)) {
         source.onSendFailed(append.to);
         return;
       }

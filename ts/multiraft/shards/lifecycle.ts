@@ -375,10 +375,9 @@ export class ReplicaLifecycle {
     const { storage, tags } = this.#options;
     this.#deleting.add(group);
     // `tag` identifies the callback that receives the storage engine's response.
-    const tag = tags.register((status) => {
-      // A non-zero status is an error. Deletion fails while a snapshot of the group is being installed, or if the disk
-      // is full.
-      if (status !== 0) {
+    const tag = tags.register((error) => {
+    // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
+    if (error !== undefined) {
         this.#deletionsToRetry.push([group, replicaId]);
         return;
       }

@@ -19,8 +19,8 @@ export interface SnapshotInfo extends OfferedSnapshot {
   readonly time: number;
   /** The lowest revision (command sequence number) that a command after the snapshot can have. */
   readonly nextRevision: number;
-  /** The group's encoded membership configuration, as the snapshot's creator knew it. Empty if there is none. */
-  readonly conf: Uint8Array;
+  /** The group's encoded membership configuration, as the snapshot's creator knew it, if it had one. */
+  readonly conf?: Uint8Array;
 }
 
 /** Receives either an error or a value. It is called exactly once, in a later iteration of the event loop. */

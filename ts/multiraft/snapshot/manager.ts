@@ -61,7 +61,7 @@ export interface SnapshotTarget {
    * Takes the encoded Raft configuration `conf` of a snapshot, and returns the configuration to save when installing
    * it. The result adds details about the members that this node knows and the snapshot lacks.
    */
-  readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
+  readonly confForSnapshot: (conf: Uint8Array | undefined) => Uint8Array;
   /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }

@@ -1,4 +1,3 @@
-import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../request-tags.js';
@@ -40,11 +39,11 @@ export class StorageSnapshotFiles implements SnapshotFiles {
 
   /**
    * Opens a stream of `group`'s state for a backup, and passes the stream id to `done`. `snapshotId` selects a
-   * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is zero.
+   * point-in-time view of several shards (not a Raft snapshot), or the current applied state if it is undefined.
    */
   openStream(
     done: Callback<number>,
-    { snapshotId, group, content } = { snapshotId: 0, group: this.#groupId, content: new Uint8Array(0) as Uint8Array },
+    { snapshotId, group, content }: { snapshotId: number | undefined; group: number; content: Uint8Array },
   ): void {
     this.#store.openStream(group, snapshotId, this.#tagFor(done, readU32), content);
   }
@@ -75,7 +74,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
   /** `conf` is the encoded Raft configuration to save with the snapshot. */
   install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
     const tag = this.#tagFor(done, () => true as const);
-    this.#store.install(this.#groupId, index, term, tag, { index, bytes: conf });
+    this.#store.install(this.#groupId, index, term, tag, conf);
   }
 
   #requireLatest(): SnapshotInfo {
@@ -89,11 +88,9 @@ export class StorageSnapshotFiles implements SnapshotFiles {
    * @param decode - Converts the response bytes, which are valid only during the call.
    */
   #tagFor<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
-    return this.#tags.register((status, buffer, start, end) => {
-      const bytes = buffer.subarray(start, end);
-      // A non-zero status is an error code, and the bytes are then the error message.
-      if (status === 0) done(null, decode(bytes));
-      else done(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
+    return this.#tags.register((error, buffer, start, end) => {
+      if (error === undefined) done(null, decode(buffer.subarray(start, end)));
+      else done(error, null);
     });
   }
 }

@@ -445,8 +445,13 @@ impl Applier {
     fn write_all(&self, groups: &[Arc<Group>], non_blocking: bool) -> Result<(), ApplyError> {
         let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
         catch_panic(|| self.store.write_all(&ids, non_blocking))
-            .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
-            .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
+            .map_err(|panic| {
+                ApplyError::Fatal(write_failed(
+                    &ids,
+                    EngineError::new(ErrorCode::Failed, panic),
+                ))
+            })?
+            .map_err(|error| classify_store_error(error, |cause| write_failed(&ids, cause)))?;
         // Scans slow down while many deletions are in the memtables.
         if self.store.flusher.has_many_deletions() {
             self.maintenance.request_flush();
@@ -534,7 +539,7 @@ impl Applier {
             .store
             .execute_within(runner.call_limits(), group, &mut records, mode, results)
             .map_err(|error| {
-                classify_store_error(error, |reason| apply_failed(group, from, reason))
+                classify_store_error(error, |cause| apply_failed(group, from, &cause.message))
             })?;
         if cost >= WRITE_AT_ONCE_COST {
             self.apply_queue.push_urgent_write(job.pending_write());
@@ -554,13 +559,13 @@ impl Applier {
 
 fn classify_store_error(
     error: StoreError,
-    fatal_error: impl Fn(&str) -> EngineError,
+    fatal_error: impl Fn(EngineError) -> EngineError,
 ) -> ApplyError {
     match error {
         StoreError::Busy => ApplyError::Busy,
         StoreError::DiskFull { .. } => ApplyError::DiskFull,
-        StoreError::Io { .. } => ApplyError::Transient(fatal_error(&error.to_string())),
-        other => ApplyError::Fatal(fatal_error(&other.to_string())),
+        StoreError::Io { .. } => ApplyError::Transient(fatal_error(error.into())),
+        other => ApplyError::Fatal(fatal_error(other.into())),
     }
 }
 
@@ -582,18 +587,10 @@ fn apply_failed(group: u32, index: u64, reason: &str) -> EngineError {
     ).with_cause(Cause::ApplyFailed { group, index })
 }
 
-fn write_failed(groups: &[u32], reason: &str) -> EngineError {
+fn write_failed(groups: &[u32], cause: EngineError) -> EngineError {
     let ids: Vec<String> = groups.iter().map(u32::to_string).collect();
     let noun = if ids.len() == 1 { "group" } else { "groups" };
-    EngineError::detailed(
-        ErrorCode::Failed,
-        &format!(
-            "cannot write the store of {noun} {}; this node has stopped",
-            ids.join(", ")
-        ),
-        reason,
-        &os_error::restart_remedy(reason),
-        "no acknowledged write was lost",
-    )
-    .with_cause(Cause::StoreWriteFailed)
+    let action = format!("write the store of {noun} {}", ids.join(", "));
+    os_error::node_stopped(&action, cause, "no acknowledged write was lost")
+        .with_cause(Cause::StoreWriteFailed)
 }

@@ -10,7 +10,7 @@ use super::groups::META_GROUP;
 use super::snapshots::backup::find_backup_defect;
 use super::snapshots::log_base::{applied_position_of, key_range_of};
 use crate::snapshot::{Header, Reader, Row};
-use crate::store::{IncrementReader, KIND_INCREMENT, StagedState, Store, StoreError, is_valid_row};
+use crate::store::{IncrementReader, StagedState, Store, StoreError, is_valid_row};
 use crate::sys::FileSystem;
 
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ impl BackupChain<'_> {
     /// @throws ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION, ERAFT_IO
     pub fn verify(&self, fs: &dyn FileSystem) -> Result<Vec<Header>, EngineError> {
         let mut shards = Reader::open_all(fs, self.full)?;
-        if is_incremental(&mut shards[0])? {
+        if shards[0].header().is_incremental() {
             return Err(unusable(
                 self.full,
                 "it is an incremental backup, which needs the backups before it",
@@ -76,30 +76,10 @@ impl BackupChain<'_> {
         replay.write()?;
         for (header, staged) in headers.iter().zip(&staged) {
             let (key_range, applied) = (key_range_of(header), applied_position_of(header));
-            store.install_state(
-                header.group,
-                staged,
-                key_range,
-                applied,
-                /* log_base */ &[],
-            )?;
+            store.install_state(header.group, staged, key_range, applied, None)?;
         }
         Ok(())
     }
-}
-
-/// Returns true if the first row is that of an incremental backup. Rewinds `shard` afterwards.
-pub(super) fn is_incremental(shard: &mut Reader) -> Result<bool, EngineError> {
-    // The header, and then the first chunk or the trailer.
-    shard.verify_next(&mut |_| true)?;
-    shard.verify_next(&mut |_| true)?;
-    let first_kind = shard
-        .rows()
-        .flatten()
-        .next()
-        .and_then(|(key, _)| key.first().copied());
-    shard.rewind();
-    Ok(first_kind == Some(KIND_INCREMENT))
 }
 
 /// Checks that `file` continues from the backup with the headers `previous`. Returns its headers.
@@ -109,10 +89,11 @@ fn verify_increment(
     previous: &[Header],
 ) -> Result<Vec<Header>, EngineError> {
     let mut shards = Reader::open_all(fs, file)?;
-    if !is_incremental(&mut shards[0])? {
-        return Err(unusable(file, "it is not an incremental backup"));
+    let reject = |reason: &str| Err(unusable(file, reason));
+    if !shards[0].header().is_incremental() {
+        return reject("it is not an incremental backup");
     }
-    let created_at_ms = shards[0].header().created_at_ms();
+    let kind = shards[0].header().kind;
     let mut indexes: BTreeMap<_, _> = previous
         .iter()
         .map(|header| (header.group, header.index))
@@ -125,30 +106,25 @@ fn verify_increment(
             .ok_or_else(|| unusable(file, "its changes are truncated"))?;
         let header = shard.header();
         if header.cluster_id != previous[0].cluster_id {
-            return Err(unusable(
-                file,
-                "it belongs to another cluster than the backup before it",
-            ));
+            return reject("it belongs to another cluster than the backup before it");
         }
-        if header.created_at_ms() != created_at_ms {
-            return Err(unusable(file, "it has parts of different backups"));
+        if header.kind != kind {
+            return reject("it has parts of different backups");
         }
         let previous_point = (
             previous[0].created_at_ms(),
             indexes.remove(&header.group).unwrap_or(0),
         );
         if previous_point != (Some(since.time_ms), since.position.index) {
-            return Err(unusable(
-                file,
+            return reject(
                 "it does not continue from the backup before it, so a file is missing or out of order",
-            ));
+            );
         }
     }
     let headers = complete_headers(shards, file)?;
     match indexes.keys().next() {
-        Some(group) => Err(unusable(
-            file,
-            &format!("the backup is incomplete: group {group} is missing"),
+        Some(group) => reject(&format!(
+            "the backup is incomplete: group {group} is missing"
         )),
         None => Ok(headers),
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::error::{EngineError, ErrorCode};
 use super::memory_disk;
 use crate::sys::{MemoryFileSystem, Prng};
+use crate::wal::layout::IndexRange;
 use crate::wal::{FrameLocation, durable_frames};
 
 /// CRC32C always detects up to three flipped bits, so the injected corruption never goes unnoticed.
@@ -14,11 +15,10 @@ const FLIPPED_BITS_MAX: u64 = 3;
 
 /// Flips a few bits in one WAL frame on the named in-memory disk. `seed` picks the frame. A frame
 /// qualifies only if a later one proves that it was durable, because recovery treats damage in any
-/// other frame as a torn write. Returns a one-line description, or an empty string if no frame
-/// qualifies.
+/// other frame as a torn write. Returns a one-line description, or `None` if no frame qualifies.
 ///
 /// @throws ERAFT_DATA_LOCKED if an engine has the disk open
-pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
+pub fn inject_bit_rot(name: &str, seed: u64) -> Result<Option<String>, EngineError> {
     let disk = memory_disk::disk(name)?.files;
     if disk.is_locked() {
         return Err(EngineError::new(
@@ -28,7 +28,7 @@ pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
     }
     let frames = corruptible_frames(&disk)?;
     if frames.is_empty() {
-        return Ok(String::new());
+        return Ok(None);
     }
     let mut random = Prng::new(seed);
     let frame = &frames[random.below(frames.len() as u64) as usize];
@@ -45,7 +45,7 @@ pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
     for &(offset, bit) in &flipped_bits {
         disk.flip_bits(&frame.file, offset, 1 << bit);
     }
-    Ok(describe(frame, &flipped_bits))
+    Ok(Some(describe(frame, &flipped_bits)))
 }
 
 fn corruptible_frames(disk: &MemoryFileSystem) -> Result<Vec<FrameLocation>, EngineError> {
@@ -57,9 +57,7 @@ fn corruptible_frames(disk: &MemoryFileSystem) -> Result<Vec<FrameLocation>, Eng
     let disk_copy = disk.clean_copy(); // injected faults count file operations, so read a copy
     let mut frames = Vec::new();
     for dir in dirs {
-        let found = durable_frames(&disk_copy, dir)
-            .map_err(|error| EngineError::new(ErrorCode::Io, error.to_string()))?;
-        frames.extend(found);
+        frames.extend(durable_frames(&disk_copy, dir)?);
     }
     Ok(frames)
 }
@@ -70,10 +68,11 @@ fn describe(frame: &FrameLocation, bits: &BTreeSet<(u64, u8)>) -> String {
         .map(|(offset, bit)| format!("{offset}.{bit}"))
         .collect();
     let FrameLocation { file, header, .. } = frame;
-    let contents = match (header.first_index, header.last_index) {
-        // A frame without log entries has a first index of 0.
-        (0, _) => format!("{:?}", header.kind),
-        (first, last) => format!("entries {first} to {last} of group {}", header.group),
+    let contents = match header.index_range {
+        None => format!("{:?}", header.kind),
+        Some(IndexRange { group, first, last }) => {
+            format!("entries {first} to {last} of group {group}")
+        }
     };
     format!(
         "bits {} of {}, in frame {} ({contents})",

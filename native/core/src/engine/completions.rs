@@ -32,8 +32,18 @@ pub const RESULT_HEADER_BYTES: usize = 32;
 const STORE_HEADER_BYTES: usize = 24;
 
 /// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
-/// follow, padded to a multiple of 8.
+/// follow, padded to a multiple of 8. `status` says what they are: the payload if it is 0, and
+/// otherwise the message of the error with that wire code.
 pub const RESPONSE_HEADER_BYTES: usize = 16;
+
+/// The outcome of a call that writes to the caller's buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// This many bytes were written.
+    Written(usize),
+    /// Nothing was done, because the buffer must have this many bytes.
+    NeedsBytes(usize),
+}
 
 /// The results of consecutive entries of one group. The first `taken` bytes have been delivered.
 struct GroupResults {
@@ -164,10 +174,7 @@ impl CompletionQueues {
     }
 
     /// Moves the results of as many whole entries as fit into `out`, oldest first.
-    ///
-    /// Returns the bytes written, 0 if there are no results, or -n if the first entry needs n
-    /// bytes.
-    pub fn take_results(&self, out: &mut [u8]) -> i64 {
+    pub fn take_results(&self, out: &mut [u8]) -> Output {
         let mut results = self.results.lock();
         let mut written = 0;
         let mut consumed_total = 0;
@@ -181,23 +188,16 @@ impl CompletionQueues {
             }
             results.pop_front();
         }
-        let first_entry_bytes = match results.front() {
-            Some(group_results) if written == 0 => {
-                entry_results_length(&group_results.bytes[group_results.taken..])
-                    + RESULT_HEADER_BYTES
-                    - STORE_HEADER_BYTES
-            }
-            _ => 0,
-        };
         self.results_bytes
             .fetch_sub(consumed_total, Ordering::Relaxed);
         if self.has_results_capacity() {
             self.results_taken.notify_all();
         }
-        if first_entry_bytes > 0 {
-            -(first_entry_bytes as i64)
-        } else {
-            written as i64
+        match results.front() {
+            Some(GroupResults { bytes, taken, .. }) if written == 0 => Output::NeedsBytes(
+                entry_results_length(&bytes[*taken..]) + RESULT_HEADER_BYTES - STORE_HEADER_BYTES,
+            ),
+            _ => Output::Written(written),
         }
     }
 
@@ -263,7 +263,7 @@ impl CompletionQueues {
     }
 
     /// Like `take_results`, for responses.
-    pub fn take_responses(&self, out: &mut [u8]) -> i64 {
+    pub fn take_responses(&self, out: &mut [u8]) -> Output {
         let mut responses = self.responses.lock();
         let mut written = 0;
         while let Some(response) = responses.ready.front() {
@@ -277,8 +277,8 @@ impl CompletionQueues {
         self.responses_bytes.fetch_sub(written, Ordering::Relaxed);
         self.responses_taken.notify_all();
         match responses.ready.front() {
-            Some(response) if written == 0 => -(response.len() as i64),
-            _ => written as i64,
+            Some(response) if written == 0 => Output::NeedsBytes(response.len()),
+            _ => Output::Written(written),
         }
     }
 
@@ -339,7 +339,6 @@ impl Responder {
     }
 }
 
-/// If `write` fails, the status is the error's wire code, and the payload is its message.
 fn encode_response(
     tag: u32,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), EngineError>,

@@ -28,10 +28,9 @@ use super::options::Options;
 use super::reads::ReadPool;
 use super::reserve::DiskSpace;
 use super::snapshots::create::Creator;
-use super::snapshots::install::Installer;
 use super::snapshots::manager::SnapshotManager;
 use super::snapshots::receive::Receivers;
-use super::snapshots::remove::Remover;
+use super::snapshots::task::ReplicaLifecycle;
 use super::snapshots::worker::SnapshotWorker;
 use super::split::SplitChildren;
 use crate::store::Store;
@@ -135,12 +134,9 @@ impl Core {
         };
         let health = Arc::new(Health::new(wal.clone(), Box::new(wake_all_threads)));
 
-        let snapshots = SnapshotManager::new(dir.clone(), opened.catalog, snapshot_queue.clone());
+        let snapshots = SnapshotManager::new(dir.clone(), opened.catalog, snapshot_queue);
         let snapshots = Arc::new(snapshots);
         let snapshot_worker = SnapshotWorker::new(
-            snapshot_queue,
-            snapshots.clone(),
-            health.clone(),
             Creator {
                 dir: dir.clone(),
                 store: store.clone(),
@@ -150,20 +146,7 @@ impl Core {
                 directory_id: identity.directory_id,
                 id_seed: [options.entropy_u64(8), options.entropy_u64(0)],
             },
-            Installer {
-                dir: dir.clone(),
-                store: store.clone(),
-                wal: wal.clone(),
-                groups: groups.clone(),
-                snapshots: snapshots.clone(),
-                apply_queue: apply_queue.clone(),
-                split_children: split_children.clone(),
-                maintenance: maintenance.clone(),
-                disk_space: disk_space.clone(),
-                health: health.clone(),
-                bootstrap_id: identity.bootstrap_id,
-            },
-            Remover {
+            ReplicaLifecycle {
                 dir: dir.clone(),
                 store: store.clone(),
                 wal: wal.clone(),
@@ -175,6 +158,7 @@ impl Core {
                 disk_space: disk_space.clone(),
                 health: health.clone(),
                 incarnations: incarnations.clone(),
+                bootstrap_id: identity.bootstrap_id,
             },
             Receivers::new(dir.clone(), store.clone(), snapshots.clone()),
         );

@@ -21,13 +21,12 @@
 //!          checks this).
 //! Tested:  tests/engine/unsafe_recovery.rs, which interrupts the swap before each operation.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, RESTORING_FILE, SNAPSHOT_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::incarnations::INCARNATIONS_FILE;
-use super::os_error::io_error;
+use super::os_error::{exists, io_error, unless_missing};
 use super::reserve::RESERVE_FILE;
 use crate::sys::FileSystem;
 
@@ -124,12 +123,9 @@ fn move_node_files(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), En
     // Two rounds, each made durable: all other files, and then the identity file.
     for names in [&NODE_FILES[..], &[IDENTITY_FILE]] {
         for name in names {
-            match fs.rename(&from.join(name), &to.join(name)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(io_error(&from.join(name), &error));
-                }
-                _ => {} // moved now, moved earlier, or never existed
-            }
+            // A missing file was moved earlier, or never existed.
+            let path = from.join(name);
+            unless_missing(&path, fs.rename(&path, &to.join(name)))?;
         }
         for directory in [to, from] {
             fs.sync_dir(directory)
@@ -139,17 +135,6 @@ fn move_node_files(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), En
     Ok(())
 }
 
-pub(super) fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, EngineError> {
-    match fs.id(path) {
-        Ok(_) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(io_error(path, &error)),
-    }
-}
-
 fn remove_dir_if_exists(path: &Path) -> Result<(), EngineError> {
-    match std::fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path, &error)),
-        _ => Ok(()),
-    }
+    unless_missing(path, std::fs::remove_dir_all(path)).map(drop)
 }

@@ -17,14 +17,16 @@ pub(super) fn await_durable(
     stepped: bool,
     submitted: Result<u64, WalError>,
 ) -> Result<(), EngineError> {
-    let wal_seq = submitted.map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
+    let wal_seq = submitted?;
     while wal.durable_seq() < wal_seq {
         if let Some(error) = wal.failure() {
-            return Err(EngineError::new(ErrorCode::Io, error.to_string()));
+            return Err(error.into());
         }
         if wal.progress().disk_full {
             let message = "no disk space left for the log";
-            return Err(EngineError::new(ErrorCode::DiskFull, message));
+            return Err(
+                EngineError::new(ErrorCode::DiskFull, message).with_errno(Some(libc::ENOSPC))
+            );
         }
         // `wal.step` returns false if it had no work. A failure or a full disk is reported by the
         // next iteration.

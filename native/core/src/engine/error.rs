@@ -1,5 +1,7 @@
 //! The errors of the storage engine: a code shared with TypeScript, and a message for the operator.
 
+use std::path::Path;
+
 use super::cause::Cause;
 use crate::snapshot::SnapshotError;
 use crate::store::StoreError;
@@ -64,7 +66,7 @@ error_codes! {
     /// The data directory belongs to another node or cluster.
     DataMismatch = 42 => "ERAFT_DATA_MISMATCH",
     DataDamaged = 43 => "ERAFT_DATA_DAMAGED",
-    /// The data was written by a newer version of eraft.
+    /// The data was written by a version of eraft that uses another format.
     DataVersion = 44 => "ERAFT_DATA_VERSION",
     Io = 45 => "ERAFT_IO",
     /// The node has stopped after a fatal error.
@@ -94,6 +96,8 @@ pub struct EngineError {
     pub message: String,
     /// Machine-readable details that distinguish failures with the same code, if there are any.
     pub cause: Option<Cause>,
+    /// The error of the operating system that is behind this one, if any. It selects the advice.
+    pub errno: Option<i32>,
 }
 
 impl EngineError {
@@ -102,6 +106,7 @@ impl EngineError {
             code,
             message: message.into(),
             cause: None,
+            errno: None,
         }
     }
 
@@ -110,6 +115,10 @@ impl EngineError {
             cause: Some(cause),
             ..self
         }
+    }
+
+    pub(super) fn with_errno(self, errno: Option<i32>) -> EngineError {
+        EngineError { errno, ..self }
     }
 
     /// Builds a four-part message: what failed, why, what the operator should do, and the effect on
@@ -128,6 +137,27 @@ impl EngineError {
         EngineError::new(code, message)
     }
 
+    /// Builds the error for a file or directory whose format version is not the `supported` one.
+    pub(super) fn unsupported_format(path: &Path, found: u32, supported: u32) -> EngineError {
+        let (age, remedy) = match found < supported {
+            true => (
+                "an older",
+                "use the version of eraft that wrote it. To move its data to this version, run `eraft export` with that version and `eraft import` with this one",
+            ),
+            false => (
+                "a newer",
+                "use the version of eraft that wrote it, or a newer one",
+            ),
+        };
+        EngineError::detailed(
+            ErrorCode::DataVersion,
+            &format!("cannot read {}: it has format {found}", path.display()),
+            &format!("{age} version of eraft wrote it, and this one reads only format {supported}"),
+            remedy,
+            "nothing was changed",
+        )
+    }
+
     pub fn closed() -> EngineError {
         EngineError::new(ErrorCode::Closed, "the storage engine is closed")
     }
@@ -139,44 +169,55 @@ impl EngineError {
 
 impl From<StoreError> for EngineError {
     fn from(error: StoreError) -> Self {
-        Self::new(
-            ErrorCode::from_wire_code(error.error_code()),
-            error.to_string(),
-        )
+        let errno = match error {
+            StoreError::Io { errno, .. } => errno,
+            StoreError::DiskFull { .. } => Some(libc::ENOSPC),
+            _ => None,
+        };
+        let code = ErrorCode::from_wire_code(error.error_code());
+        Self::new(code, error.to_string()).with_errno(errno)
     }
 }
 
 impl From<SnapshotError> for EngineError {
     fn from(error: SnapshotError) -> Self {
-        let code = match error {
-            SnapshotError::Damaged { .. } => ErrorCode::DataDamaged,
-            SnapshotError::Version { .. } => ErrorCode::DataVersion,
-            SnapshotError::Rejected { .. } => ErrorCode::BadRequest,
-            SnapshotError::DiskFull { .. } => ErrorCode::DiskFull,
-            SnapshotError::Io { .. } => ErrorCode::Io,
-        };
-        let converted = EngineError::new(code, error.to_string());
+        let message = error.to_string();
+        let with_code = |code| Self::new(code, message);
         match error {
-            SnapshotError::Damaged { file, offset, .. } => {
-                converted.with_cause(Cause::SnapshotDamaged { file, offset })
+            SnapshotError::Damaged { file, offset, .. } => with_code(ErrorCode::DataDamaged)
+                .with_cause(Cause::SnapshotDamaged { file, offset }),
+            SnapshotError::Version {
+                file,
+                found,
+                supported,
+            } => Self::unsupported_format(&file, found, supported),
+            SnapshotError::Rejected { .. } => with_code(ErrorCode::BadRequest),
+            SnapshotError::DiskFull { errno, .. } => {
+                with_code(ErrorCode::DiskFull).with_errno(errno)
             }
-            _ => converted,
+            SnapshotError::Io { errno, .. } => with_code(ErrorCode::Io).with_errno(errno),
         }
     }
 }
 
-/// Converts a WAL read error into the error that the caller receives.
-pub(super) fn wal_read_error(error: &WalError) -> EngineError {
-    let code = match error {
-        WalError::Corrupted { .. } => ErrorCode::DataDamaged,
-        WalError::UnsupportedFormat { .. } => ErrorCode::DataVersion,
-        WalError::Io { .. } => ErrorCode::Io,
-        WalError::Closed => ErrorCode::Closed,
-        WalError::Panicked { .. } => ErrorCode::Failed,
-        WalError::InvalidOptions { .. } => ErrorCode::Config,
-        WalError::InvalidBatch { .. }
-        | WalError::Compacted { .. }
-        | WalError::OutOfRange { .. } => ErrorCode::BadRequest,
-    };
-    EngineError::new(code, error.to_string())
+impl From<WalError> for EngineError {
+    fn from(error: WalError) -> Self {
+        let (code, errno) = match error {
+            WalError::UnsupportedFormat { file, found } => {
+                return Self::unsupported_format(&file, found, crate::wal::layout::FORMAT_VERSION);
+            }
+            WalError::Corrupted { .. } => (ErrorCode::DataDamaged, None),
+            WalError::Io { errno, .. } if error.is_resource_exhausted() => {
+                (ErrorCode::DiskFull, errno)
+            }
+            WalError::Io { errno, .. } => (ErrorCode::Io, errno),
+            WalError::Closed => (ErrorCode::Closed, None),
+            WalError::Panicked { .. } => (ErrorCode::Failed, None),
+            WalError::InvalidOptions { .. } => (ErrorCode::Config, None),
+            WalError::InvalidBatch { .. }
+            | WalError::Compacted { .. }
+            | WalError::OutOfRange { .. } => (ErrorCode::BadRequest, None),
+        };
+        Self::new(code, error.to_string()).with_errno(errno)
+    }
 }

@@ -8,18 +8,18 @@ use std::thread::JoinHandle;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::completions::{CompletionQueues, Notify};
+use super::completions::{CompletionQueues, Notify, Output};
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
 use super::groups::{Group, GroupProgress};
 use super::health::Health;
 use super::identity::Identity;
-use super::leases::Leases;
+use super::leases::{LeaseCheck, Leases};
 use super::memory_disk::{crash_memory_disk, memory_files};
 use super::open::GroupRecovery;
 use super::options::{Options, validate_options};
 use super::os_error::write_error;
-use super::reads::{ReadOutcome, ReadRequest};
+use super::reads::ReadRequest;
 use super::snapshots::catalog::SnapshotInfo;
 use super::snapshots::manager::SnapshotRequest;
 use crate::command::parse_read;
@@ -152,6 +152,16 @@ pub struct EngineHandle {
     has_started_lease: AtomicBool,
 }
 
+/// The outcome of reading a value from memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    Found(Output),
+    /// The key does not exist.
+    Absent,
+    /// The value must be read in the ordinary way.
+    Miss,
+}
+
 /// The result of `poll`. Mirrors `StorageProgress` in ts/storage/storage.ts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -161,8 +171,8 @@ pub struct Progress {
     /// The terms and votes of all writes up to this sequence number are durable. It can exceed
     /// `durable_seq`, because they are written ahead of queued log entries.
     pub durable_hard_state_seq: u64,
-    /// The numeric code of the error that stopped the engine. Zero while the engine is healthy.
-    pub failure_code: u16,
+    /// True once the engine has failed or is closed. `EngineHandle::failure` has the error.
+    pub has_failed: bool,
     pub disk_full: bool,
     /// How long the fsync in progress has been running. Zero if there is none.
     pub sync_pending_micros: u64,
@@ -280,8 +290,7 @@ impl EngineHandle {
                     uninitialized: false,
                     ..*identity
                 };
-                // This returns the raw I/O error, so that `write_error` can recognize a full disk.
-                let written = initialized.write_returning_io_error(core.dir.fs(), core.dir.path());
+                let written = initialized.write(core.dir.fs(), core.dir.path());
                 written.map_err(|error| write_error(core.dir.path(), &error))?;
                 *identity = initialized;
             }
@@ -290,7 +299,7 @@ impl EngineHandle {
     }
 
     /// Returns the engine's progress, and re-arms `notify`, which is called at most once between
-    /// two polls. A closed engine reports the failure ERAFT_CLOSED.
+    /// two polls.
     pub fn poll(&self) -> Progress {
         self.completions.arm();
         let progress = self.with_core(|core| {
@@ -298,10 +307,7 @@ impl EngineHandle {
             Ok(Progress {
                 durable_seq: wal_progress.durable_seq,
                 durable_hard_state_seq: wal_progress.durable_votes_seq,
-                failure_code: core
-                    .health
-                    .failure()
-                    .map_or(0, |error| error.code.wire_code()),
+                has_failed: core.health.failure().is_some(),
                 disk_full: wal_progress.disk_full || core.disk_space.is_full(),
                 sync_pending_micros: wal_progress.sync_pending_micros,
                 results_bytes: self.completions.results_bytes() as u64,
@@ -314,8 +320,8 @@ impl EngineHandle {
                 split_count: core.split_children.count.load(Ordering::Acquire),
             })
         });
-        progress.unwrap_or_else(|error| Progress {
-            failure_code: error.code.wire_code(),
+        progress.unwrap_or(Progress {
+            has_failed: true,
             ..Progress::default()
         })
     }
@@ -402,7 +408,7 @@ impl EngineHandle {
                 ..Batch::default()
             };
             // Unlike `wal.submit`, `enqueue` does not wake the WAL thread.
-            let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(&core.health, &e))?;
+            let wal_seq = core.wal.enqueue(batch).map_err(|e| submit_error(&core.health, e))?;
             core.leases.on_submitted(records);
             for (group, last) in last_indexes {
                 group.record_submission(wal_seq, last);
@@ -433,7 +439,7 @@ impl EngineHandle {
             let wal_seq = core
                 .wal
                 .submit(batch)
-                .map_err(|e| submit_error(&core.health, &e))?;
+                .map_err(|e| submit_error(&core.health, e))?;
             core.groups
                 .get_or_create(group)
                 .record_conf(index, conf.to_vec());
@@ -442,8 +448,8 @@ impl EngineHandle {
     }
 
     /// Copies the records `from..=to` from the WAL's in-memory tail to `out`. Stops before
-    /// exceeding `bytes_max`, but copies at least one record. Returns the number of bytes copied, 0
-    /// if `from` is not in memory, or -n if `out` is too small and needs n bytes.
+    /// exceeding `bytes_max`, but copies at least one record. Returns `None` if `from` is not in
+    /// memory.
     pub fn read_tail(
         &self,
         group: u32,
@@ -451,14 +457,14 @@ impl EngineHandle {
         to: u64,
         bytes_max: usize,
         out: &mut [u8],
-    ) -> Result<i64, EngineError> {
+    ) -> Result<Option<Output>, EngineError> {
         self.with_core(|core| {
             let Some((chunks, _)) = core.wal.tail_chunks(group, from, to, bytes_max) else {
-                return Ok(0);
+                return Ok(None);
             };
             let bytes: usize = chunks.iter().map(|chunk| chunk.len()).sum();
             if bytes > out.len() {
-                return Ok(-(bytes as i64));
+                return Ok(Some(Output::NeedsBytes(bytes)));
             }
             let mut remaining = out;
             for chunk in &chunks {
@@ -466,7 +472,7 @@ impl EngineHandle {
                 front.copy_from_slice(chunk);
                 remaining = tail;
             }
-            Ok(bytes as i64)
+            Ok(Some(Output::Written(bytes)))
         })
     }
 
@@ -504,19 +510,11 @@ impl EngineHandle {
             // A group counts as damaged after a suspected rollback or after WAL corruption. Clear
             // both causes.
             core.incarnations.clear_rollback_suspicion(group)?;
-            core.wal.set_repaired(group).map_err(|error| {
-                let is_resource_exhausted = error.is_resource_exhausted();
-                let code = if is_resource_exhausted {
-                    ErrorCode::DiskFull
-                } else {
-                    ErrorCode::Io
-                };
-                EngineError::new(code, error.to_string())
-            })
+            Ok(core.wal.set_repaired(group)?)
         })
     }
 
-    /// Returns the id of the current incarnation, or 0 if incarnations are not tracked.
+    /// Returns the id of the current incarnation.
     pub fn incarnation(&self) -> Result<u64, EngineError> {
         self.with_core(|core| Ok(core.incarnations.lock().current()))
     }
@@ -562,16 +560,10 @@ impl EngineHandle {
 }
 
 /// Converts a WAL submission error into the error that the caller receives.
-fn submit_error(health: &Health, error: &WalError) -> EngineError {
+fn submit_error(health: &Health, error: WalError) -> EngineError {
     match error {
-        WalError::Closed => EngineError::closed(),
-        WalError::InvalidBatch { .. }
-        | WalError::Compacted { .. }
-        | WalError::OutOfRange { .. } => EngineError::bad_request(error.to_string()),
-        _ => health
-            .failure()
-            .cloned()
-            .unwrap_or_else(|| EngineError::new(ErrorCode::Failed, error.to_string())),
+        WalError::Closed | WalError::InvalidBatch { .. } => error.into(),
+        _ => health.failure().cloned().unwrap_or_else(|| error.into()),
     }
 }
 
@@ -616,13 +608,13 @@ impl EngineHandle {
         })
     }
 
-    /// Moves queued results into `out`. Returns the bytes written, or -n if `out` needs n bytes.
-    pub fn take_results(&self, out: &mut [u8]) -> i64 {
+    /// Moves queued results into `out`.
+    pub fn take_results(&self, out: &mut [u8]) -> Output {
         self.completions.take_results(out)
     }
 
     /// Like `take_results`, for responses.
-    pub fn take_responses(&self, out: &mut [u8]) -> i64 {
+    pub fn take_responses(&self, out: &mut [u8]) -> Output {
         self.completions.take_responses(out)
     }
 
@@ -631,12 +623,7 @@ impl EngineHandle {
     /// empty frame in `out`, and its response arrives later through `take_responses`.
     ///
     /// Both `frames` and `out` are sequences of `{ length u32, tag u32, bytes, padding to 8 }`.
-    pub fn read(
-        &self,
-        group: u32,
-        frames: &[u8],
-        out: &mut [u8],
-    ) -> Result<ReadOutcome, EngineError> {
+    pub fn read(&self, group: u32, frames: &[u8], out: &mut [u8]) -> Result<Output, EngineError> {
         self.with_healthy_core(|core| {
             core.applier
                 .expose_acknowledged_writes(group, &self.completions);
@@ -662,38 +649,45 @@ impl EngineHandle {
         })
     }
 
-    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
-    /// the value's length, or:
-    /// - -1 if the key does not exist;
-    /// - -2 if the read would need the disk, or acknowledged writes are not applied yet;
-    /// - -3 - n if `out` needs n bytes.
-    pub fn get_cached(&self, group: u32, key: &[u8], out: &mut [u8]) -> Result<i64, EngineError> {
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. It misses
+    /// if the read would need the disk, or acknowledged writes are not applied yet.
+    pub fn get_cached(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut [u8],
+    ) -> Result<Lookup, EngineError> {
         self.with_healthy_core(|core| {
             if !core
                 .applier
                 .expose_acknowledged_writes(group, &self.completions)
             {
-                return Ok(-2);
+                return Ok(Lookup::Miss);
             }
             self.copy_cached(core, group, key, ReadCondition::default(), out)
         })
     }
 
-    /// Like `get_cached`, but linearizable. Returns -2 if the group's read lease does not cover the
+    /// Like `get_cached`, but linearizable. It misses if the group's read lease does not cover the
     /// read. Never writes to the store.
-    pub fn get_leased(&self, group: u32, key: &[u8], out: &mut [u8]) -> Result<i64, EngineError> {
+    pub fn get_leased(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut [u8],
+    ) -> Result<Lookup, EngineError> {
         self.with_healthy_core(|core| {
             let Some((condition, expires_at_ms)) = core.leases.condition(group, [key]) else {
-                return Ok(-2);
+                return Ok(Lookup::Miss);
             };
-            let length = self.copy_cached(core, group, key, condition, out)?;
+            let lookup = self.copy_cached(core, group, key, condition, out)?;
             if !core.leases.is_before(expires_at_ms) {
-                return Ok(-2);
+                return Ok(Lookup::Miss);
             }
-            if length >= -1 {
+            if matches!(lookup, Lookup::Absent | Lookup::Found(Output::Written(_))) {
                 core.leases.read_count.fetch_add(1, Ordering::Relaxed);
             }
-            Ok(length)
+            Ok(lookup)
         })
     }
 
@@ -704,22 +698,23 @@ impl EngineHandle {
         key: &[u8],
         condition: ReadCondition,
         out: &mut [u8],
-    ) -> Result<i64, EngineError> {
+    ) -> Result<Lookup, EngineError> {
         let mut scratch = self.scratch.lock();
         scratch.clear();
-        match core
-            .store
-            .reader
-            .get_cached_if(group, key, condition, &mut scratch)?
-        {
-            CachedRead::Absent => Ok(-1),
-            CachedRead::NotInMemory => Ok(-2),
-            CachedRead::Found if scratch.len() > out.len() => Ok(-3 - scratch.len() as i64),
-            CachedRead::Found => {
-                out[..scratch.len()].copy_from_slice(&scratch);
-                Ok(scratch.len() as i64)
-            }
-        }
+        let reader = &core.store.reader;
+        Ok(
+            match reader.get_cached_if(group, key, condition, &mut scratch)? {
+                CachedRead::Absent => Lookup::Absent,
+                CachedRead::NotInMemory => Lookup::Miss,
+                CachedRead::Found if scratch.len() > out.len() => {
+                    Lookup::Found(Output::NeedsBytes(scratch.len()))
+                }
+                CachedRead::Found => {
+                    out[..scratch.len()].copy_from_slice(&scratch);
+                    Lookup::Found(Output::Written(scratch.len()))
+                }
+            },
+        )
     }
 
     pub fn group_progress(&self, group: u32) -> Result<GroupProgress, EngineError> {
@@ -797,28 +792,28 @@ impl EngineHandle {
         self.with_leases(|leases| leases.read_count.load(Ordering::Relaxed))
     }
 
-    /// Returns 0 if a `ReadBatch` can be served under the lease now, the index of an unapplied
-    /// entry that may change its keys, or `None` if the lease does not cover it. Call it on the
-    /// thread that submits entries, so that no key becomes pending during the call.
-    pub fn check_leased_read(&self, group: u32, batch: &[u8]) -> Option<u64> {
-        let request = parse_read(batch).ok()?;
-        // The other kinds of read depend on more than the current values of their keys.
-        let is_plain =
-            request.count() > 0 && !request.system && request.cross_shard_snapshot_id.is_none();
+    /// Checks whether a `ReadBatch` can be served under the lease. Call it on the thread that submits
+    /// entries, so that no key becomes pending during the call.
+    pub fn check_leased_read(&self, group: u32, batch: &[u8]) -> LeaseCheck {
         let check = |core: &Core| {
+            let request = parse_read(batch).ok()?;
+            // The other kinds of read depend on more than the current values of their keys.
+            let is_plain =
+                request.count() > 0 && !request.system && request.cross_shard_snapshot_id.is_none();
             let (condition, _) = core
                 .leases
                 .condition(group, request.keys())
                 .filter(|_| is_plain)?;
             if core.store.applied(group).index < condition.applied_index_min {
-                return Some(condition.applied_index_min);
+                return Some(LeaseCheck::AfterApplying(condition.applied_index_min));
             }
             let (reader, expiry) = (&core.store.reader, core.store.earliest_expiry(group));
             reader
                 .is_readable_under_lease(group, &request, condition, expiry)
-                .then_some(0)
+                .then_some(LeaseCheck::Ready)
         };
-        self.with_healthy_core(|core| Ok(check(core))).ok()?
+        let checked = self.with_healthy_core(|core| Ok(check(core)));
+        checked.ok().flatten().unwrap_or(LeaseCheck::Refused)
     }
 
     /// Returns the default value if the engine is closed, and so has no leases.

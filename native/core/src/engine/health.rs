@@ -7,7 +7,7 @@ use super::cause::Cause;
 use super::completions::Notify;
 use super::data_dir;
 use super::error::{EngineError, ErrorCode};
-use super::os_error::restart_remedy;
+use super::os_error::node_stopped;
 use crate::panics::catch_panic;
 use crate::wal::{Wal, WalError};
 
@@ -40,7 +40,7 @@ impl Health {
         if self.failure.get().is_none()
             && let Some(error) = self.wal.failure()
         {
-            self.fail(wal_failure(&error));
+            self.fail(wal_failure(error));
         }
         self.failure.get()
     }
@@ -81,21 +81,13 @@ impl Health {
     }
 }
 
-fn wal_failure(error: &WalError) -> EngineError {
-    if matches!(
-        error,
-        WalError::Io {
-            not_found: true,
-            ..
-        }
-    ) {
+fn wal_failure(error: WalError) -> EngineError {
+    if matches!(error, WalError::Io { not_found, .. } if not_found) {
         return data_dir::files_missing_error("a log file", &error.to_string());
     }
-    EngineError::detailed(
-        ErrorCode::Failed,
-        "cannot write the log; this node has stopped",
-        &error.to_string(),
-        &restart_remedy(&error.to_string()),
+    node_stopped(
+        "write the log",
+        error.into(),
         "no acknowledged write was lost",
     )
     .with_cause(Cause::LogWriteFailed)

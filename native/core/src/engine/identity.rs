@@ -15,7 +15,7 @@
 //!   with the same bootstrap id can form a cluster. It differs from the cluster id, which is random
 //!   and part of the replicated state (`store::AppliedPosition`).
 //! - The origin id identifies the backup, or the unsafe recovery (a rebuild from one surviving
-//!   node), that created the directory.
+//!   node), that created the directory. It is stored as zeros if there is none.
 //!
 //! SAFETY: a cluster restored from a backup never starts empty.
 //! Claim:   nodes restored from one backup form a cluster only with each other, never with a node
@@ -36,13 +36,15 @@ use std::{fmt, io};
 use super::cause::Cause;
 use super::data_dir::IDENTITY_FILE;
 use super::error::{EngineError, ErrorCode};
-use super::os_error::io_error;
-use crate::bytes::u32_at;
+use super::os_error::unless_missing;
+use crate::bytes::{nonzero, u32_at};
 use crate::sys::{self, FileSystem};
 
 pub const IDENTITY_BYTES: usize = 64;
 const MAGIC: [u8; 8] = *b"eraft id";
-const VERSION: u32 = 1;
+/// This file is read first, so its version is raised with that of any file in the directory. A
+/// directory of another version is then refused before anything is written to it.
+const VERSION: u32 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -51,9 +53,9 @@ pub struct Identity {
     pub node_id: u32,
     pub directory_id: u64,
     pub uninitialized: bool,
-    /// The id of the backup snapshot or unsafe recovery that created the directory. All zeros if
-    /// the directory started empty.
-    pub origin_id: [u8; 16],
+    /// The id of the backup snapshot or unsafe recovery that created the directory. `None` if the
+    /// directory started empty.
+    pub origin_id: Option<[u8; 16]>,
 }
 
 /// Displays bytes as lower-case hexadecimal.
@@ -79,6 +81,13 @@ pub fn xor_with_origin_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
 }
 
 impl Identity {
+    /// Returns the bootstrap id that the configuration gives, without the origin id.
+    pub fn configured_bootstrap_id(&self) -> [u8; 16] {
+        self.origin_id
+            .into_iter()
+            .fold(self.bootstrap_id, xor_with_origin_id)
+    }
+
     pub fn bootstrap_id_hex(&self) -> String {
         Hex(&self.bootstrap_id).to_string()
     }
@@ -95,7 +104,7 @@ impl Identity {
         bytes[16..32].copy_from_slice(&self.bootstrap_id);
         bytes[32..40].copy_from_slice(&self.directory_id.to_le_bytes());
         bytes[40] = u8::from(self.uninitialized);
-        bytes[44..60].copy_from_slice(&self.origin_id);
+        bytes[44..60].copy_from_slice(&self.origin_id.unwrap_or_default());
         let checksum = crc32c::crc32c(&bytes[..60]);
         bytes[60..64].copy_from_slice(&checksum.to_le_bytes());
         bytes
@@ -126,55 +135,38 @@ impl Identity {
         }
         let version = u32_at(bytes, 8);
         if version != VERSION {
-            return Err(EngineError::detailed(
-                ErrorCode::DataVersion,
-                &format!(
-                    "cannot open {}: unsupported format version {version}",
-                    path.display()
-                ),
-                &format!("this version of eraft reads format {VERSION}"),
-                "use the version of eraft that wrote it, or a newer one",
-                "nothing was changed",
-            ));
+            return Err(EngineError::unsupported_format(path, version, VERSION));
         }
         Ok(Identity {
             bootstrap_id: bytes[16..32].try_into().expect("16 bytes"),
             node_id: u32_at(bytes, 12),
             directory_id: u64::from_le_bytes(bytes[32..40].try_into().expect("8 bytes")),
             uninitialized: bytes[40] != 0,
-            origin_id: bytes[44..60].try_into().expect("16 bytes"),
+            origin_id: nonzero(bytes[44..60].try_into().expect("16 bytes")),
         })
     }
 
     /// Reads the directory's identity. Returns `None` if there is no identity file.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Identity>, EngineError> {
         let path = dir.join(IDENTITY_FILE);
-        match sys::read_file(fs, &path) {
-            Ok(bytes) => Identity::decode(&bytes, &path).map(Some),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io_error(&path, &error)),
-        }
+        let bytes = unless_missing(&path, sys::read_file(fs, &path))?;
+        bytes
+            .map(|bytes| Identity::decode(&bytes, &path))
+            .transpose()
     }
 
     /// Atomically and durably replaces the identity file.
-    pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-        self.write_returning_io_error(fs, dir)
-            .map_err(|e| io_error(dir, &e))
-    }
-
-    /// Like `write`, but returns the raw I/O error.
-    pub fn write_returning_io_error(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         sys::write_file_durably(fs, &dir.join(IDENTITY_FILE), &self.encode())
     }
 
-    /// Checks that the directory belongs to the given node and cluster. A `node_id` of 0 or a
-    /// `bootstrap_id` of `None` matches any value.
+    /// Checks that the directory belongs to the given node and cluster. `None` matches any value.
     ///
     /// @throws ERAFT_DATA_MISMATCH
     pub fn check(
         &self,
         dir: &Path,
-        node_id: u32,
+        node_id: Option<u32>,
         bootstrap_id: Option<[u8; 16]>,
     ) -> Result<(), EngineError> {
         let mismatch = |cause: Cause, owner: &str, reason: &str, remedy: &str| {
@@ -187,7 +179,7 @@ impl Identity {
             )
             .with_cause(cause))
         };
-        if node_id != 0 && node_id != self.node_id {
+        if let Some(node_id) = node_id.filter(|node_id| *node_id != self.node_id) {
             return mismatch(
                 Cause::WrongNode {
                     found: self.node_id,
@@ -198,11 +190,7 @@ impl Identity {
                 "correct the node id or the data directory",
             );
         }
-        // The caller passes the id that it derived from its configuration. Undo the XOR with the
-        // origin id to compare the stored id with that.
-        if bootstrap_id.is_some_and(|expected| {
-            expected != xor_with_origin_id(self.bootstrap_id, self.origin_id)
-        }) {
+        if bootstrap_id.is_some_and(|expected| expected != self.configured_bootstrap_id()) {
             return mismatch(
                 Cause::WrongCluster,
                 "another cluster",

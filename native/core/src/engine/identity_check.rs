@@ -1,7 +1,6 @@
 //! Startup checks of a data directory's identity file, which names the node and cluster that own
 //! the directory. An empty directory receives a new identity.
 
-use std::io;
 use std::path::Path;
 
 use super::cause::Cause;
@@ -10,7 +9,7 @@ use super::error::{EngineError, ErrorCode};
 use super::identity::Identity;
 use super::incarnations::{INCARNATIONS_FILE, Incarnations};
 use super::options::Options;
-use super::os_error::io_error;
+use super::os_error::{io_error, list_dir};
 use crate::sys::FileSystem;
 
 /// Returns true if a node has ever been started in `dir`.
@@ -18,24 +17,24 @@ pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool,
     has_file(fs, dir, IDENTITY_FILE)
 }
 
-/// Durably records a new *incarnation*, a random id for this start, if `track_incarnations` is set.
-/// Peers use these ids to detect that the directory was replaced by an older copy. Call this before
+/// Begins a new incarnation, and records it durably if `track_incarnations` is set. Call this before
 /// the node sends any message.
 pub(super) fn begin_incarnation(
     fs: &dyn FileSystem,
     dir: &Path,
     options: &Options,
 ) -> Result<Incarnations, EngineError> {
-    if !options.track_incarnations {
-        return Ok(Incarnations::default());
-    }
-    let mut incarnations = Incarnations::read(fs, dir)?;
+    let mut incarnations = match options.track_incarnations {
+        true => Incarnations::read(fs, dir)?,
+        false => Incarnations::default(),
+    };
     // The WAL's salt and the snapshot ids also come from `entropy_seed`. The rotation gives this id
     // a different value.
     incarnations.begin(options.entropy_seed().rotate_left(16));
-    incarnations
-        .write(fs, dir)
-        .map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
+    if options.track_incarnations {
+        let written = incarnations.write(fs, dir);
+        written.map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
+    }
     Ok(incarnations)
 }
 
@@ -54,7 +53,7 @@ pub(super) fn load_or_create_identity(
         }
         // Only an uninitialized node, which has never voted or acknowledged an entry, may lack a
         // log.
-        if !identity.uninitialized && !is_nonempty_dir(fs, &dir.join(LOG_DIR))? {
+        if !identity.uninitialized && list_dir(fs, &dir.join(LOG_DIR))?.is_empty() {
             return Err(incomplete_dir_error(
                 dir,
                 Cause::LogMissing,
@@ -71,7 +70,7 @@ pub(super) fn load_or_create_identity(
         ));
     }
     for subdirectory in [LOG_DIR, STORE_DIR] {
-        if is_nonempty_dir(fs, &dir.join(subdirectory))? {
+        if !list_dir(fs, &dir.join(subdirectory))?.is_empty() {
             return Err(incomplete_dir_error(
                 dir,
                 Cause::IdentityMissing { subdirectory },
@@ -79,36 +78,21 @@ pub(super) fn load_or_create_identity(
             ));
         }
     }
-    // Node id 0 means "use the stored id", and none is stored.
-    if options.node_id == 0 {
-        return Err(no_store_error(dir));
-    }
     let identity = Identity {
         // Identifies the cluster.
         bootstrap_id: options.bootstrap_id.unwrap_or_else(|| options.random_id()),
-        node_id: options.node_id,
+        node_id: options.node_id.ok_or_else(|| no_store_error(dir))?,
         // Lets peers tell this directory from another one with the same node id.
         directory_id: options.new_directory_id(),
         uninitialized: true,
-        // All zeros: the directory was not created by a restore or recovery.
-        origin_id: [0; 16],
+        origin_id: None,
     };
-    identity.write(fs, dir)?;
+    identity.write(fs, dir).map_err(|e| io_error(dir, &e))?;
     Ok(identity)
 }
 
 fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineError> {
-    let names = fs.list(dir).map_err(|e| io_error(dir, &e))?;
-    Ok(names.iter().any(|entry| entry == name))
-}
-
-/// Returns true if `dir` exists and is not empty.
-fn is_nonempty_dir(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
-    match fs.list(dir) {
-        Ok(names) => Ok(!names.is_empty()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(io_error(dir, &error)),
-    }
+    Ok(list_dir(fs, dir)?.iter().any(|entry| entry == name))
 }
 
 /// Builds the error for a data directory in which the log, the store (RocksDB) or the identity file

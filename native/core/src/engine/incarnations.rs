@@ -22,7 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::data_dir::DataDir;
 use super::error::EngineError;
 use super::groups::Groups;
-use super::os_error::{io_error, write_error};
+use super::os_error::{unless_missing, write_error};
 use crate::sys::{self, FileSystem};
 
 pub const INCARNATIONS_FILE: &str = "incarnations";
@@ -42,20 +42,19 @@ pub struct Incarnations {
     /// This node's information about the other nodes, such as their latest incarnations. It is not
     /// a Raft configuration. TypeScript defines its format.
     pub membership_record: Vec<u8>,
-    /// The reason to suspect that this directory was rolled back. Empty if there is none, or once
-    /// all Raft groups have recovered the lost entries from their peers.
-    pub rollback_reason: String,
+    /// The reason to suspect that this directory was rolled back. It is cleared once all Raft groups
+    /// have recovered the lost entries from their peers.
+    pub rollback_reason: Option<String>,
 }
 
 impl Incarnations {
     /// Reads the file in `dir`. Fails only on an I/O error (`ERAFT_IO`).
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Incarnations, EngineError> {
         let path = dir.join(INCARNATIONS_FILE);
-        match sys::read_file(fs, &path) {
-            Ok(bytes) => Ok(Incarnations::decode(&bytes).unwrap_or_default()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Incarnations::default()),
-            Err(error) => Err(io_error(&path, &error)),
-        }
+        let bytes = unless_missing(&path, sys::read_file(fs, &path))?;
+        Ok(bytes
+            .and_then(|bytes| Incarnations::decode(&bytes))
+            .unwrap_or_default())
     }
 
     /// Durably replaces the file.
@@ -73,9 +72,9 @@ impl Incarnations {
         self.ids.drain(..excess);
     }
 
-    /// Returns the current incarnation id, or 0 if there is none.
+    /// Returns the current incarnation id. Panics before the first `begin`.
     pub fn current(&self) -> u64 {
-        self.ids.last().copied().unwrap_or(0)
+        *self.ids.last().expect("an incarnation has begun")
     }
 
     /// Returns true if the incarnation belongs to this directory. Also true for any incarnation
@@ -87,24 +86,14 @@ impl Incarnations {
 
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        let lengths = [
-            self.ids.len(),
-            self.membership_record.len(),
-            self.rollback_reason.len(),
-        ];
+        let reason = self.rollback_reason.as_deref().unwrap_or_default();
         bytes.extend(VERSION.to_le_bytes());
-        bytes.extend(
-            lengths
-                .iter()
-                .flat_map(|length| (*length as u32).to_le_bytes()),
-        );
-        bytes.extend(
-            self.ids
-                .iter()
-                .flat_map(|incarnation| incarnation.to_le_bytes()),
-        );
+        for length in [self.ids.len(), self.membership_record.len(), reason.len()] {
+            bytes.extend((length as u32).to_le_bytes());
+        }
+        bytes.extend(self.ids.iter().flat_map(|id| id.to_le_bytes()));
         bytes.extend(&self.membership_record);
-        bytes.extend(self.rollback_reason.as_bytes());
+        bytes.extend(reason.as_bytes());
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         bytes
     }
@@ -126,7 +115,7 @@ impl Incarnations {
         (rest.len() == reason_length).then(|| Incarnations {
             ids: ids.chunks_exact(8).map(decode_u64).collect(),
             membership_record: record.to_vec(),
-            rollback_reason: String::from_utf8_lossy(rest).into_owned(),
+            rollback_reason: (!rest.is_empty()).then(|| String::from_utf8_lossy(rest).into_owned()),
         })
     }
 }
@@ -165,7 +154,7 @@ impl IncarnationsFile {
 
     pub fn suspect_rollback(&self, reason: &str, groups: &Groups) {
         self.unrepaired_groups.lock().extend(groups.ids());
-        reason.clone_into(&mut self.lock().rollback_reason);
+        self.lock().rollback_reason = Some(reason.to_owned());
     }
 
     /// Records that the group has been repaired or removed. When no unrepaired group remains,
@@ -176,15 +165,12 @@ impl IncarnationsFile {
         let _file_lock = self.file_lock.lock();
         let mut unrepaired_groups = self.unrepaired_groups.lock();
         unrepaired_groups.remove(&group);
-        // A non-empty `rollback_reason` means that a rollback is suspected. Clear it in a copy
-        // first, so that the suspicion remains if the write fails.
+        // Clear the suspicion in a copy first, so that it remains if the write fails.
         let mut incarnations = self.lock().clone();
-        if unrepaired_groups.is_empty()
-            && !std::mem::take(&mut incarnations.rollback_reason).is_empty()
-        {
+        if unrepaired_groups.is_empty() && incarnations.rollback_reason.take().is_some() {
             let written = incarnations.write(self.dir.fs(), self.dir.path());
             written.map_err(|error| write_error(self.dir.path(), &error))?;
-            self.lock().rollback_reason.clear();
+            self.lock().rollback_reason = None;
         }
         Ok(())
     }

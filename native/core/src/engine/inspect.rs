@@ -4,11 +4,10 @@
 use std::fmt::{Display, Write};
 use std::path::Path;
 
-use super::backup_chain::is_incremental;
 use super::data_dir::{IDENTITY_FILE, LOG_DIR, SNAPSHOT_DIR, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::identity::{Hex, Identity};
-use super::os_error::{io_error, log_error, store_open_error};
+use super::os_error::{exists, io_error, list_dir, log_error, store_open_error};
 use super::snapshots::backup::find_backup_defect;
 use crate::snapshot::{Reader, snapshot_key_from_name};
 use crate::store::{IncrementReader, inspect_store, is_valid_row};
@@ -61,6 +60,23 @@ impl JsonObject {
         self.raw_field(name, serde_json::Value::from(value))
     }
 
+    /// Adds bytes in hexadecimal. Omits the field if there are none.
+    fn hex_field(&mut self, name: &str, bytes: Option<impl AsRef<[u8]>>) -> &mut JsonObject {
+        match bytes {
+            Some(bytes) => self.string_field(name, &Hex(bytes.as_ref()).to_string()),
+            None => self,
+        }
+    }
+
+    fn conf_fields(&mut self, conf: &Option<(u64, Vec<u8>)>) -> &mut JsonObject {
+        match conf {
+            Some((index, conf)) => self
+                .raw_field("confIndex", index)
+                .hex_field("conf", Some(conf)),
+            None => self,
+        }
+    }
+
     fn finish(mut self) -> String {
         self.0.push('}');
         self.0
@@ -74,13 +90,11 @@ fn json_array(items: impl Iterator<Item = String>) -> String {
 /// Describes a file that holds one snapshot, or the snapshots of several shards.
 fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
     let mut shards = Reader::open_all(fs, path)?;
-    let defect_text = match find_backup_defect(&shards) {
-        Some(defect) => defect.to_string(),
-        None if is_incremental(&mut shards[0])? => {
-            "it has only the changes since an earlier backup".to_owned()
-        }
-        None => String::new(),
-    };
+    let is_incremental = shards[0].header().is_incremental();
+    let defect = find_backup_defect(&shards).map(|defect| defect.to_string());
+    let defect = defect
+        .as_deref()
+        .or(is_incremental.then_some("it has only the changes since an earlier backup"));
     let mut object = match &mut shards[..] {
         [single] => inspect_snapshot(single)?,
         shards => {
@@ -93,16 +107,19 @@ fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, Engine
             object
         }
     };
-    // Despite its name, this field holds a message: why the file is not a complete backup. It is
-    // empty for a complete backup.
-    object.string_field("missingRanges", &defect_text);
+    if let Some(defect) = defect {
+        object.string_field("defect", defect);
+    }
     Ok(object)
 }
 
 fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let (mut sessions, mut keys) = (0u64, 0u64);
     let mut largest_value_bytes = 0;
-    let mut increment = is_incremental(reader)?.then(IncrementReader::default);
+    let mut increment = reader
+        .header()
+        .is_incremental()
+        .then(IncrementReader::default);
     let verified = reader.verify_all(&mut |(key, value)| {
         if let Some(increment) = &mut increment {
             return increment.accept(key, value);
@@ -126,7 +143,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .string_field("id", &Hex(&header.id).to_string())
         // A hash of the cluster's name and initial members. `cluster` is the cluster's random id.
         .string_field("bootstrapId", &Hex(&header.bootstrap_id).to_string())
-        .string_field("cluster", &format_cluster_id(header.cluster_id))
+        .hex_field("cluster", header.cluster_id)
         .raw_field("group", header.group)
         .raw_field("index", header.index)
         .raw_field("term", header.term)
@@ -138,8 +155,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
         .string_field("end", &Hex(&header.end).to_string())
         // True if the rows are cluster metadata rather than client data.
         .raw_field("system", header.system)
-        .raw_field("confIndex", header.conf_index)
-        .string_field("conf", &Hex(&header.conf).to_string())
+        .conf_fields(&header.conf)
         .raw_field("bytes", reader.bytes())
         .raw_field("chunks", summary.chunks)
         .raw_field("rows", summary.rows)
@@ -155,7 +171,7 @@ fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
 }
 
 fn inspect_wal(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
-    let log = inspect_log(fs, path).map_err(|e| log_error(path, &e))?;
+    let log = inspect_log(fs, path).map_err(|e| log_error(path, e))?;
     let mut object = JsonObject::with_kind("log");
     object
         .raw_field("segments", log.segments)
@@ -170,7 +186,6 @@ fn log_group_json(state: &GroupState) -> String {
     object
         .raw_field("group", state.group)
         .raw_field("term", state.hard_state.term)
-        .raw_field("vote", state.hard_state.vote)
         .raw_field("commit", state.hard_state.commit)
         .raw_field("compactedIndex", state.compacted_index)
         .raw_field("compactedTerm", state.compacted_term)
@@ -184,11 +199,10 @@ fn log_group_json(state: &GroupState) -> String {
         )
         .raw_field("lastTime", state.last_time)
         .raw_field("nextRevision", state.next_revision)
-        .raw_field("recordBytes", bytes);
-    if let Some((index, conf)) = &state.conf {
-        object
-            .raw_field("confIndex", index)
-            .string_field("conf", &Hex(conf).to_string());
+        .raw_field("recordBytes", bytes)
+        .conf_fields(&state.conf);
+    if let Some(vote) = state.hard_state.vote {
+        object.raw_field("vote", vote);
     }
     object.finish()
 }
@@ -201,15 +215,11 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
             .raw_field("nodeId", identity.node_id)
             .string_field("directoryId", &identity.directory_id_hex())
             // True if the node has never voted or acknowledged an entry.
-            .raw_field("uninitialized", identity.uninitialized);
-        // The origin id is zero if the directory started empty. Otherwise it identifies what
-        // created the directory: a backup, or an unsafe recovery after the loss of a quorum.
-        if identity.origin_id != [0; 16] {
-            object.string_field("backup", &Hex(&identity.origin_id).to_string());
-        }
+            .raw_field("uninitialized", identity.uninitialized)
+            .hex_field("backup", identity.origin_id);
     }
     let log_dir = dir.join(LOG_DIR);
-    if exists(&log_dir)? {
+    if exists(fs, &log_dir)? {
         object.raw_field("log", inspect_wal(fs, &log_dir)?.finish());
     }
     object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
@@ -220,27 +230,14 @@ fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, Engin
     Ok(object)
 }
 
-/// Unlike `Path::exists`, does not take a path that cannot be accessed for a missing one.
-fn exists(path: &Path) -> Result<bool, EngineError> {
-    path.try_exists().map_err(|e| io_error(path, &e))
-}
-
-/// Formats a cluster id. Returns an empty string if the cluster has no id yet.
-fn format_cluster_id(cluster_id: [u8; 16]) -> String {
-    if cluster_id == [0; 16] {
-        return String::new();
-    }
-    Hex(&cluster_id).to_string()
-}
-
 /// Describes the state that the store (RocksDB) has flushed to disk. More recent entries are only
 /// in the log.
 fn store_json(path: &Path) -> Result<String, EngineError> {
     // Every RocksDB database has a CURRENT file.
-    if !exists(&path.join("CURRENT"))? {
+    if !exists(&RealFileSystem, &path.join("CURRENT"))? {
         return Ok("null".to_owned());
     }
-    let groups = inspect_store(path).map_err(|e| store_open_error(path, &e))?;
+    let groups = inspect_store(path).map_err(|e| store_open_error(path, e))?;
     Ok(json_array(groups.into_iter().map(|group_info| {
         let mut object = JsonObject("{".to_owned());
         object
@@ -248,7 +245,7 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
             .raw_field("index", group_info.applied.index)
             .raw_field("term", group_info.applied.term)
             .raw_field("revision", group_info.applied.revision)
-            .string_field("cluster", &format_cluster_id(group_info.applied.cluster_id))
+            .hex_field("cluster", group_info.applied.cluster_id)
             .string_field("start", &Hex(&group_info.key_range.start).to_string())
             .string_field("end", &Hex(&group_info.key_range.end).to_string())
             .raw_field("system", group_info.key_range.system)
@@ -260,10 +257,7 @@ fn store_json(path: &Path) -> Result<String, EngineError> {
 }
 
 fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, EngineError> {
-    if !exists(path)? {
-        return Ok(Vec::new());
-    }
-    let names = fs.list(path).map_err(|e| io_error(path, &e))?;
+    let names = list_dir(fs, path)?;
     let snapshot_names = names
         .iter()
         .filter(|name| snapshot_key_from_name(name).is_some());

@@ -27,6 +27,15 @@ use crate::store::{KeyedHasher, ReadCondition};
 /// positive for about one in 400 of the other keys.
 const SLOT_COUNT: usize = 4096;
 
+/// Whether a linearizable read can be served under a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseCheck {
+    Ready,
+    /// The unapplied entry at this index may change one of the keys.
+    AfterApplying(u64),
+    Refused,
+}
+
 pub(crate) struct Leases {
     by_group: RwLock<FxHashMap<u32, Lease>>,
     hasher: KeyedHasher,

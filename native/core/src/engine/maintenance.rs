@@ -23,7 +23,6 @@ use super::cause::Cause;
 use super::clock::Clock;
 use super::completions::Subscribers;
 use super::data_dir::DirWatch;
-use super::error::{EngineError, ErrorCode};
 use super::groups::Groups;
 use super::health::Health;
 use super::incarnations::IncarnationsFile;
@@ -324,16 +323,9 @@ impl Maintainer {
                 self.disk_space.set_store_full(true);
             }
             Err(error) => {
-                return self.health.fail(
-                    EngineError::detailed(
-                        ErrorCode::Failed,
-                        "cannot flush the store; this node has stopped",
-                        &error.to_string(),
-                        &os_error::restart_remedy(&error.to_string()),
-                        "no acknowledged write was lost",
-                    )
-                    .with_cause(Cause::StoreFlushFailed),
-                );
+                let data_impact = "no acknowledged write was lost";
+                let error = os_error::node_stopped("flush the store", error.into(), data_impact);
+                return self.health.fail(error.with_cause(Cause::StoreFlushFailed));
             }
         };
         self.compact_logs();

@@ -12,7 +12,7 @@ use super::data_dir::{IDENTITY_FILE, STORE_DIR};
 use super::error::{EngineError, ErrorCode};
 use super::incarnations::Incarnations;
 use crate::store::MemoryDisk;
-use crate::sys::MemoryFileSystem;
+use crate::sys::{FileSystem, MemoryFileSystem, RealFileSystem};
 
 /// One disk, in two parts. `store` holds only RocksDB's files. `files` holds all others, including
 /// the WAL.
@@ -39,11 +39,12 @@ pub(crate) fn disk(name: &str) -> Result<NamedDisk, EngineError> {
     Ok(disk)
 }
 
-/// Replaces the disk's files with those that survived a simulated crash.
-pub(crate) fn replace_files(name: &str, files: MemoryFileSystem) {
-    if let Some(disk) = DISKS.lock().get_mut(name) {
-        disk.files = Arc::new(files);
-    }
+/// Returns the file system of the named disk, or the real one if there is no name.
+pub(crate) fn file_system(name: Option<&str>) -> Result<Arc<dyn FileSystem>, EngineError> {
+    Ok(match name {
+        Some(name) => disk(name)?.files,
+        None => Arc::new(RealFileSystem),
+    })
 }
 
 /// Returns the disk's file system, so that tests can count operations and inject faults.
@@ -75,7 +76,9 @@ pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineEr
 /// determines which unsynced writes survive.
 pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
     let crashed = disk(name)?.files.crash(seed);
-    replace_files(name, crashed);
+    if let Some(disk) = DISKS.lock().get_mut(name) {
+        disk.files = Arc::new(crashed);
+    }
     Ok(())
 }
 

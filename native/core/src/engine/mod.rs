@@ -60,22 +60,23 @@ mod unsafe_recovery;
 pub use self::backup_chain::BackupChain;
 pub use self::bit_rot::inject_bit_rot;
 pub use self::cause::{BackupDefect, Cause};
-pub use self::completions::{Notify, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES};
+pub use self::completions::{Notify, Output, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES};
 pub use self::data_dir::{IDENTITY_FILE, LOCK_FILE, RESTORING_FILE};
 pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
 pub use self::groups::{GroupProgress, META_GROUP};
-pub use self::handle::{Engine, EngineHandle, Progress};
+pub use self::handle::{Engine, EngineHandle, Lookup, Progress};
 pub use self::identity::{Hex, IDENTITY_BYTES, Identity, parse_id};
 pub use self::incarnations::{INCARNATIONS_FILE, Incarnations};
 pub use self::inspect::inspect_files;
+pub use self::leases::LeaseCheck;
 pub use self::memory_disk::{
     copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk,
     limit_memory_sessions, memory_files, memory_membership_record, memory_store,
 };
 pub use self::open::GroupRecovery;
 pub use self::options::{Compression, Options};
-pub use self::reads::{ReadOutcome, ReadRequest};
+pub use self::reads::ReadRequest;
 pub use self::restore::{Locks, restore_data_dir};
 pub use self::snapshots::catalog::SnapshotInfo;
 pub use self::snapshots::manager::SnapshotRequest;

@@ -23,13 +23,13 @@ use super::identity_check::{
 };
 use super::incarnations::Incarnations;
 use super::lock::DirLock;
-use super::memory_disk::{self, NamedDisk};
+use super::memory_disk::{self, memory_store};
 use super::options::Options;
 use super::os_error::{log_error, store_open_error};
 use super::snapshots::catalog::Catalog;
 use super::{dir_swap, reconcile, repair, reserve};
 use crate::store::{AppliedPosition, MemoryDisk, Store, StoreLimits, StoreOptions};
-use crate::sys::{FileSystem, RealFileSystem};
+use crate::sys::FileSystem;
 use crate::wal::{Damage, GroupState, Wal, WalOptions};
 
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
@@ -72,15 +72,7 @@ pub(crate) fn open(
     subscribers: &Arc<Subscribers>,
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
-    let in_memory_disk = options
-        .memory_disk
-        .as_deref()
-        .map(memory_disk::disk)
-        .transpose()?;
-    let fs: Arc<dyn FileSystem> = match &in_memory_disk {
-        Some(disk) => disk.files.clone(),
-        None => Arc::new(RealFileSystem),
-    };
+    let fs = memory_disk::file_system(options.memory_disk.as_deref())?;
     // `require_store` looks for the identity file, which may be missing if a crash interrupted a
     // directory swap. A swap installs the directory that was rebuilt after a quorum loss, and is
     // completed below.
@@ -96,14 +88,7 @@ pub(crate) fn open(
     if is_formatted {
         reserve::release(&*fs, &dir);
     }
-    let mut opened = open_locked(
-        options,
-        clock,
-        subscribers,
-        fs.clone(),
-        in_memory_disk,
-        lock,
-    );
+    let mut opened = open_locked(options, clock, subscribers, fs.clone(), lock);
     if is_formatted || opened.is_ok() {
         let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::BASE_RESERVE_BYTES);
         if let Ok((opened, _)) = &mut opened {
@@ -118,17 +103,11 @@ fn open_locked(
     clock: &Clock,
     subscribers: &Arc<Subscribers>,
     fs: Arc<dyn FileSystem>,
-    in_memory_disk: Option<NamedDisk>,
     lock: DirLock,
 ) -> Result<(OpenedDir, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
     let identity = load_or_create_identity(&*fs, &dir, options)?;
-    let store = open_store(
-        &dir,
-        options,
-        &identity,
-        in_memory_disk.map(|disk| disk.store),
-    )?;
+    let store = open_store(&dir, options, &identity)?;
     // Records this start, so that peers can detect a rollback to an older copy of the directory.
     let incarnations = begin_incarnation(&*fs, &dir, options)?;
     let open_wal = || open_log(&fs, &dir, options, clock, subscribers, &store);
@@ -142,11 +121,10 @@ fn open_locked(
     let mut recovered = check_log_matches_store(&dir, &store, logs)?;
     for group in &mut recovered {
         group.store_ahead = groups_with_store_ahead.contains(&group.log.group);
-        // A non-empty `rollback_reason` means that this directory is suspected to be an older copy.
-        // Every log may then lack entries, so report each one as damaged.
-        if group.log.damage.is_none() && !incarnations.rollback_reason.is_empty() {
+        // If this directory is an older copy, every log may lack entries.
+        if let (None, Some(reason)) = (&group.log.damage, &incarnations.rollback_reason) {
             group.log.damage = Some(Damage {
-                description: incarnations.rollback_reason.clone(),
+                description: reason.clone(),
                 ..Damage::default()
             });
         }
@@ -217,7 +195,7 @@ fn open_log(
         log_options,
         Arc::new(move || subscribers.wake_all()),
     )
-    .map_err(|e| log_error(&path, &e))
+    .map_err(|e| log_error(&path, e))
 }
 
 /// Returns the groups to report as damaged if the WAL is corrupt, even if no trace of them is left
@@ -233,8 +211,9 @@ pub(super) fn open_store(
     dir: &Path,
     options: &Options,
     identity: &Identity,
-    in_memory_disk: Option<MemoryDisk>,
 ) -> Result<Store, EngineError> {
+    let memory_disk_name = options.memory_disk.as_deref();
+    let in_memory_disk = memory_disk_name.map(memory_store).transpose()?;
     let path = dir.join(STORE_DIR);
     let limits = StoreLimits::default();
     let sessions_max = in_memory_disk.as_ref().map(MemoryDisk::sessions_max);
@@ -260,7 +239,7 @@ pub(super) fn open_store(
     owner.extend_from_slice(&identity.bootstrap_id);
     owner.extend_from_slice(&identity.node_id.to_le_bytes());
     owner.extend_from_slice(&identity.directory_id.to_le_bytes());
-    Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, &e))
+    Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, e))
 }
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes

@@ -11,12 +11,12 @@ pub use crate::store::Compression;
 pub struct Options {
     /// The data directory, created if missing. With `memory_disk`, a path on that disk.
     pub dir: PathBuf,
-    /// From 1 to 2^32 - 1, or zero to use the id stored in the directory. With zero, the directory
-    /// must already be formatted (initialized by an earlier start).
-    pub node_id: u32,
+    /// From 1 to 2^32 - 1, or `None` to use the id stored in the directory, which must then already
+    /// be formatted (initialized by an earlier start).
+    pub node_id: Option<u32>,
     /// The id to give the data directory when it is formatted. Peers use it to tell this directory
-    /// from all others. Zero derives it from `entropy`.
-    pub directory_id: u64,
+    /// from all others. `None` derives it from `entropy`.
+    pub directory_id: Option<u64>,
     /// A hash of the cluster name and the initial cluster's node ids; only nodes with the same
     /// value can form a cluster. `None` accepts the stored value, or derives one from `entropy`
     /// when formatting.
@@ -85,13 +85,9 @@ impl Options {
         self.entropy[..16].try_into().expect("16 bytes")
     }
 
-    /// Returns the directory id for a directory that is being formatted. Never 0, which means "no
-    /// id".
+    /// Returns the directory id for a directory that is being formatted. It is never 0.
     pub(crate) fn new_directory_id(&self) -> u64 {
-        match self.directory_id {
-            0 => self.entropy_u64(16).max(1),
-            directory_id => directory_id,
-        }
+        self.directory_id.unwrap_or(self.entropy_u64(16)).max(1)
     }
 
     /// Returns a random number, the same on every call until the next start.
@@ -112,6 +108,8 @@ impl Options {
 pub(super) fn validate_options(options: &Options) -> Result<(), EngineError> {
     let message = if !options.stepped && options.read_threads == 0 {
         "readThreads must be at least 1"
+    } else if options.node_id == Some(0) {
+        "nodeId must be at least 1"
     } else if options.read_threads > 64 {
         "readThreads must be at most 64"
     } else if options.queue_bytes_max == 0 {

@@ -7,13 +7,13 @@ use std::path::Path;
 use super::cause::Cause;
 use super::error::{EngineError, ErrorCode};
 use crate::store::StoreError;
-use crate::sys;
+use crate::sys::{self, FileSystem};
 use crate::wal::WalError;
 
-/// Returns the next step for the operator. `reason` is the text of the error, and `path` is the
-/// file or directory that was in use, if it is known.
-pub(super) fn remedy(reason: &str, path: Option<&Path>) -> String {
-    match sys::errno_in(reason) {
+/// Returns the next step for the operator. `path` is the file or directory that was in use, if it
+/// is known.
+fn remedy(errno: Option<i32>, path: Option<&Path>) -> String {
+    match errno {
         Some(libc::EACCES | libc::EPERM) => return permission_remedy(path),
         Some(libc::ENOENT) => "check the path: it or its parent directory does not exist",
         Some(libc::EEXIST | libc::ENOTDIR) => {
@@ -33,9 +33,44 @@ pub(super) fn remedy(reason: &str, path: Option<&Path>) -> String {
     .to_owned()
 }
 
-/// Like `remedy`, for an error that has stopped the node.
-pub(super) fn restart_remedy(reason: &str) -> String {
-    format!("{}, then restart the node", remedy(reason, None))
+/// Builds the error with which the node stops, because it cannot perform `action`.
+pub(super) fn node_stopped(action: &str, error: EngineError, data_impact: &str) -> EngineError {
+    EngineError::detailed(
+        ErrorCode::Failed,
+        &format!("cannot {action}; this node has stopped"),
+        &error.message,
+        &format!("{}, then restart the node", remedy(error.errno, None)),
+        data_impact,
+    )
+}
+
+/// Builds the error for a data directory that does not open, because `action` has failed.
+pub(super) fn startup_error(dir: &Path, action: &str, error: EngineError) -> EngineError {
+    EngineError::detailed(
+        error.code,
+        &format!("cannot open {}: failed to {action}", dir.display()),
+        &error.message,
+        &remedy(error.errno, Some(dir)),
+        "this attempt lost no data, and the next start resumes it",
+    )
+}
+
+/// Returns the names in a directory, which may be missing.
+pub(super) fn list_dir(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<String>, EngineError> {
+    Ok(unless_missing(dir, fs.list(dir))?.unwrap_or_default())
+}
+
+/// Converts the result of an operation on `path`. Returns `None` if `path` does not exist.
+pub(super) fn unless_missing<T>(
+    path: &Path,
+    result: io::Result<T>,
+) -> Result<Option<T>, EngineError> {
+    sys::unless_missing(result).map_err(|e| io_error(path, &e))
+}
+
+/// Unlike `Path::exists`, does not take a path that cannot be accessed for a missing one.
+pub(super) fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, EngineError> {
+    Ok(unless_missing(path, fs.id(path))?.is_some())
 }
 
 fn permission_remedy(path: Option<&Path>) -> String {
@@ -72,78 +107,55 @@ pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
 }
 
 fn describe_io_error(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
-    let reason = error.to_string();
     EngineError::detailed(
         code,
         &format!("cannot use {}", path.display()),
-        &reason,
-        &remedy(&reason, Some(path)),
+        &error.to_string(),
+        &remedy(error.raw_os_error(), Some(path)),
         "no acknowledged write was affected",
     )
     .with_cause(Cause::Io(error.kind()))
+    .with_errno(error.raw_os_error())
 }
 
-pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
-    let summary = format!("cannot open the log in {}", path.display());
-    let io_remedy = remedy(&error.to_string(), Some(path));
-    let (code, remedy) = match error {
-        WalError::Corrupted { .. } => (
-            ErrorCode::DataDamaged,
+pub(super) fn log_error(path: &Path, error: WalError) -> EngineError {
+    let advice = match error {
+        WalError::UnsupportedFormat { .. } => return error.into(),
+        WalError::Corrupted { .. } => Some(
             "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
-             change, or restore the whole data directory from a backup",
+                 change, or restore the whole data directory from a backup",
         ),
-        WalError::UnsupportedFormat { .. } => (
-            ErrorCode::DataVersion,
-            "use the version of eraft that wrote it, or a newer one",
-        ),
-        WalError::Io { .. } => (ErrorCode::Io, &*io_remedy),
-        WalError::InvalidOptions { .. } => (ErrorCode::Config, "correct the log size options"),
-        _ => (
-            ErrorCode::Failed,
-            "start again; if that does not help, report it as a bug",
-        ),
+        WalError::InvalidOptions { .. } => Some("correct the log size options"),
+        _ => None,
     };
-    EngineError::detailed(
-        code,
-        &summary,
-        &error.to_string(),
-        remedy,
-        "no acknowledged write was affected",
-    )
+    open_error("log", path, error.into(), advice)
 }
 
-pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
-    let summary = format!("cannot open the store in {}", path.display());
-    let message = error.to_string();
-    let io_remedy = remedy(&message, Some(path));
-    let (code, remedy) = match error {
-        StoreError::IdentityMismatch => (
-            ErrorCode::DataMismatch,
-            "use the log and the store of the same node",
-        ),
-        StoreError::UnsupportedFormat { found, known } if found < known => (
-            ErrorCode::DataVersion,
-            "use the version of eraft that wrote it",
-        ),
-        StoreError::UnsupportedFormat { .. } => (
-            ErrorCode::DataVersion,
-            "use the version of eraft that wrote it, or a newer one",
-        ),
-        StoreError::Corrupted { .. } => (
-            ErrorCode::DataDamaged,
+pub(super) fn store_open_error(path: &Path, error: StoreError) -> EngineError {
+    let advice = match error {
+        StoreError::UnsupportedFormat { found, known } => {
+            return EngineError::unsupported_format(path, found, known);
+        }
+        StoreError::IdentityMismatch => Some("use the log and the store of the same node"),
+        StoreError::Corrupted { .. } => Some(
             "in a cluster, replace this node (eraft node replace); otherwise, restore a backup",
         ),
-        StoreError::Io { .. } | StoreError::DiskFull { .. } => (ErrorCode::Io, &*io_remedy),
-        _ => (
-            ErrorCode::from_wire_code(error.error_code()),
-            "start again; if that does not help, report it as a bug",
+        _ => None,
+    };
+    open_error("store", path, error.into(), advice)
+}
+
+/// Builds the error for a log or store that does not open. `advice` is for errors other than I/O.
+fn open_error(name: &str, path: &Path, error: EngineError, advice: Option<&str>) -> EngineError {
+    let io_remedy = remedy(error.errno, Some(path));
+    let (code, remedy) = match error.code {
+        ErrorCode::Io | ErrorCode::DiskFull => (ErrorCode::Io, &*io_remedy),
+        code => (
+            code,
+            advice.unwrap_or("start again; if that does not help, report it as a bug"),
         ),
     };
-    EngineError::detailed(
-        code,
-        &summary,
-        &message,
-        remedy,
-        "no acknowledged write was affected",
-    )
+    let summary = format!("cannot open the {name} in {}", path.display());
+    let data_impact = "no acknowledged write was affected";
+    EngineError::detailed(code, &summary, &error.message, remedy, data_impact)
 }

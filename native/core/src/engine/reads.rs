@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use super::clock::Clock;
-use super::completions::{CompletionQueues, Responder};
-use super::error::{EngineError, wal_read_error};
+use super::completions::{CompletionQueues, Output, Responder};
+use super::error::EngineError;
 use super::health::Health;
 use super::job_queue::JobQueue;
 use super::snapshots::manager::SnapshotManager;
@@ -47,16 +47,6 @@ pub enum ReadRequest {
     },
     /// One part (the header, a chunk of rows, or the trailer) of a Raft snapshot file.
     SnapshotPart { id: SnapshotId, part_number: u32 },
-}
-
-/// The outcome of `EngineHandle::read`.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ReadOutcome {
-    /// This many bytes were written to `out`. They hold the responses to a prefix of the request
-    /// frames.
-    Written(usize),
-    /// Nothing was done, because the first response needs an `out` of this many bytes.
-    NeedsBytes(usize),
 }
 
 /// A frame starts with `{ length u32, tag u32 }`. The payload follows, padded to a multiple of 8
@@ -111,7 +101,7 @@ impl ReadPool {
         out: &mut [u8],
         scratch: &mut Vec<u8>,
         completions: &Arc<CompletionQueues>,
-    ) -> Result<ReadOutcome, EngineError> {
+    ) -> Result<Output, EngineError> {
         // `None` if the group has no state on this node.
         let snapshot = self.store.read_snapshot(group);
         scratch.clear();
@@ -149,7 +139,7 @@ impl ReadPool {
             finish_frame(scratch, start, tag);
             if scratch.len() > out.len() {
                 if start == 0 {
-                    return Ok(ReadOutcome::NeedsBytes(scratch.len()));
+                    return Ok(Output::NeedsBytes(scratch.len()));
                 }
                 scratch.truncate(start);
                 break;
@@ -171,7 +161,7 @@ impl ReadPool {
                 }
             }
         }
-        Ok(ReadOutcome::Written(scratch.len()))
+        Ok(Output::Written(scratch.len()))
     }
 
     /// Body of a read thread. Returns when the engine stops.
@@ -231,8 +221,7 @@ impl ReadPool {
                 to,
                 bytes_max,
             } => {
-                let records = self.wal.read(group, from, to, bytes_max);
-                out.extend(records.map_err(|e| wal_read_error(&e))?);
+                out.extend(self.wal.read(group, from, to, bytes_max)?);
             }
             ReadRequest::SnapshotPart { id, part_number } => {
                 self.snapshots.read_part(&id, part_number, out)?

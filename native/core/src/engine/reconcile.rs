@@ -19,8 +19,8 @@ use std::path::Path;
 
 use super::data_dir::LOG_DIR;
 use super::durable::await_durable;
-use super::error::{EngineError, ErrorCode};
-use super::os_error::{self, log_error};
+use super::error::EngineError;
+use super::os_error::{log_error, startup_error};
 use super::replay::replay;
 use super::snapshots::files::remove_snapshot_files;
 use super::snapshots::log_base::apply_pending_log_bases;
@@ -49,8 +49,8 @@ pub(super) fn open_and_reconcile(
     loop {
         let changed = {
             let wait_durable = |submitted| {
-                await_durable(&wal, stepped, submitted)
-                    .map_err(|error| reconcile_error(dir, &error))
+                let action = "complete an interrupted snapshot install, split or replica removal";
+                await_durable(&wal, stepped, submitted).map_err(|e| startup_error(dir, action, e))
             };
             // `apply_pending_log_bases` makes each log begin at the position that a snapshot
             // install or a split saved in the store. Both calls return true if they changed the
@@ -60,7 +60,7 @@ pub(super) fn open_and_reconcile(
         };
         // Reopen the WAL, because `logs` no longer describes it.
         if changed {
-            wal.close().map_err(|e| log_error(&dir.join(LOG_DIR), &e))?;
+            wal.close().map_err(|e| log_error(&dir.join(LOG_DIR), e))?;
             drop(wal);
             (wal, logs) = open_wal()?;
         }
@@ -103,8 +103,7 @@ fn finish_removals(
     for group in &groups {
         wait_durable(wal.remove_group(*group))?;
         // Forget any corruption that was recorded for the group's log.
-        wal.clear_removed_group_damage(*group)
-            .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
+        wal.clear_removed_group_damage(*group)?;
         remove_snapshot_files(fs, dir, *group)?;
         store.finish_removal(*group)?;
     }
@@ -160,17 +159,4 @@ fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
                     .flatten()
                     .is_some_and(|split| split.group == child.group)
         })
-}
-
-fn reconcile_error(dir: &Path, error: &EngineError) -> EngineError {
-    EngineError::detailed(
-        error.code,
-        &format!(
-            "cannot open {}: failed to complete an interrupted snapshot install, split or replica removal",
-            dir.display()
-        ),
-        &error.message,
-        &os_error::remedy(&error.message, Some(dir)),
-        "no data was lost; the operation resumes at the next start",
-    )
 }

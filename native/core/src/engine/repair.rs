@@ -24,7 +24,7 @@ use std::path::Path;
 
 use super::durable::await_durable;
 use super::error::EngineError;
-use super::os_error;
+use super::os_error::startup_error;
 use crate::store::Store;
 use crate::wal::{Batch, GroupState, Wal, WalError};
 
@@ -51,11 +51,11 @@ pub(super) fn rebase_damaged_logs(
         let counters_match =
             flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
         let wait_durable = |submitted: Result<u64, WalError>| {
-            await_durable(wal, stepped, submitted).map_err(|error| repair_error(dir, &error))
+            let action = "prepare its damaged log for repair";
+            await_durable(wal, stepped, submitted).map_err(|e| startup_error(dir, action, e))
         };
         if log.hard_state.term < applied.term {
-            // A vote of 0 means no vote.
-            (log.hard_state.term, log.hard_state.vote) = (applied.term, 0);
+            (log.hard_state.term, log.hard_state.vote) = (applied.term, None);
             let hard_states = vec![(log.group, log.hard_state)];
             wait_durable(wal.submit(Batch {
                 hard_states,
@@ -96,17 +96,4 @@ fn term_at(log: &GroupState, index: u64) -> Option<u64> {
         .find(|(first_index, _)| *first_index <= index);
     run.filter(|_| index <= log.last_index)
         .map(|(_, term)| *term)
-}
-
-fn repair_error(dir: &Path, error: &EngineError) -> EngineError {
-    EngineError::detailed(
-        error.code,
-        &format!(
-            "cannot prepare the damaged data directory {} for repair",
-            dir.display()
-        ),
-        &error.message,
-        &os_error::remedy(&error.message, Some(dir)),
-        "the damaged files were set aside, and this attempt lost no data",
-    )
 }

@@ -1,7 +1,7 @@
 //! Synchronously replays a Raft group's log into a store (the RocksDB state machine) that no other
 //! thread is using.
 
-use super::error::{EngineError, ErrorCode, wal_read_error};
+use super::error::{EngineError, ErrorCode};
 use crate::record;
 use crate::store::{ApplyMode, Store, StoreError};
 use crate::wal::{Wal, WalError};
@@ -28,7 +28,7 @@ pub(super) fn replay(
     while next_index <= last_index {
         let entries = wal.read(group, next_index, last_index, READ_BATCH_BYTES);
         let entries = entries.map_err(|error| match error {
-            WalError::Io { .. } => wal_read_error(&error),
+            WalError::Io { .. } => error.into(),
             _ => replay_error(next_index, ErrorCode::DataDamaged, &error.to_string()),
         })?;
         // A record is one encoded entry. "Trusted" skips the checksums, which the WAL has verified.

@@ -12,9 +12,7 @@
 //!          log starts after the backup; the directory was empty, which is checked under its lock.
 //! Tested:  tests/engine/restore.rs, with a power loss at every file operation.
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::backup_chain::BackupChain;
 use super::data_dir::{
@@ -29,11 +27,11 @@ use super::lock::DirLock;
 use super::memory_disk;
 use super::open::open_store;
 use super::options::Options;
-use super::os_error::io_error;
+use super::os_error::{io_error, list_dir, unless_missing};
 use super::snapshots::log_base::{applied_position_of, key_range_of};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
 use crate::store::{AppliedPosition, Deadlines, LogBase, StagedState, Store, is_valid_row};
-use crate::sys::{self, FileSystem, RealFileSystem};
+use crate::sys::{self, FileSystem};
 
 /// A restored cluster's key revisions start this far above the backup's. The old cluster may have
 /// issued more revisions after the backup, and clients may remember them (as an ETag or in a
@@ -63,14 +61,11 @@ pub fn restore_data_dir(
     locks: Locks,
     options: Options,
 ) -> Result<(), EngineError> {
-    // The bootstrap id is a hash of the new cluster's name and initial members.
-    if options.bootstrap_id.is_none() {
-        return Err(EngineError::new(
-            ErrorCode::Config,
-            "a restore requires the bootstrap id of the new cluster",
-        ));
-    }
-    let fs = file_system_for(&options)?;
+    let (Some(node_id), Some(bootstrap_id)) = (options.node_id, options.bootstrap_id) else {
+        let message = "a restore requires the node id, and the bootstrap id of the new cluster";
+        return Err(EngineError::new(ErrorCode::Config, message));
+    };
+    let fs = memory_disk::file_system(options.memory_disk.as_deref())?;
     let headers = chain.verify(&*fs)?;
     // The merged state gets the highest index, term and revision of any shard.
     let applied = headers.iter().map(applied_position_of);
@@ -92,7 +87,7 @@ pub fn restore_data_dir(
     }
     origin_id[15] ^=
         u8::from(deadlines == Deadlines::Remaining) | (u8::from(locks == Locks::Drop) << 1);
-    create_cluster_dir(options, origin_id, |store| {
+    create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
         // Staged state is a set of rows that no group uses yet. Each shard is loaded as a temporary
         // group. These groups all store their client keys in the keyspace (RocksDB key prefix) of
         // `merged`, which the meta group finally takes over.
@@ -106,13 +101,6 @@ pub fn restore_data_dir(
             store.replay_backup(&merged).drop_locks()?;
         }
         Ok(conf)
-    })
-}
-
-fn file_system_for(options: &Options) -> Result<Arc<dyn FileSystem>, EngineError> {
-    Ok(match options.memory_disk.as_deref() {
-        Some(name) => memory_disk::disk(name)?.files,
-        None => Arc::new(RealFileSystem),
     })
 }
 
@@ -155,10 +143,11 @@ pub(super) fn check_restorable(
 /// distinguishes this cluster from others with the same name and initial members.
 pub(super) fn create_cluster_dir(
     options: Options,
+    (node_id, bootstrap_id): (u32, [u8; 16]),
     origin_id: [u8; 16],
     populate: impl FnOnce(&Store) -> Result<Vec<u8>, EngineError>,
 ) -> Result<(), EngineError> {
-    let fs = file_system_for(&options)?;
+    let fs = memory_disk::file_system(options.memory_disk.as_deref())?;
     let dir = options.dir.clone();
     create_dir_durably(&*fs, &dir)?;
     let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
@@ -167,28 +156,18 @@ pub(super) fn create_cluster_dir(
     sys::write_file_durably(&*fs, &dir.join(RESTORING_FILE), b"")
         .map_err(|e| io_error(&dir, &e))?;
     let identity = Identity {
-        bootstrap_id: xor_with_origin_id(options.bootstrap_id.unwrap_or_default(), origin_id),
-        node_id: options.node_id,
+        bootstrap_id: xor_with_origin_id(bootstrap_id, origin_id),
+        node_id,
         directory_id: options.new_directory_id(),
         // The node has not voted or acknowledged an entry yet.
         uninitialized: true,
-        origin_id,
+        origin_id: Some(origin_id),
     };
-    let in_memory_disk = options
-        .memory_disk
-        .as_deref()
-        .map(memory_disk::disk)
-        .transpose()?;
-    let store = open_store(
-        &dir,
-        &options,
-        &identity,
-        in_memory_disk.map(|disk| disk.store),
-    )?;
+    let store = open_store(&dir, &options, &identity)?;
     let conf = populate(&store)?;
     start_new_history(&store, conf)?;
     drop(store);
-    identity.write(&*fs, &dir)?;
+    identity.write(&*fs, &dir).map_err(|e| io_error(&dir, &e))?;
     remove_restore_marker(&*fs, &dir)?;
     drop(lock);
     // Open the directory once, which creates its log and checks the result.
@@ -210,16 +189,11 @@ pub(super) fn load_snapshot(
         is_last = checked?;
         store.add_rows(staged, &mut reader.rows().flatten())?;
     }
-    let header = reader.header();
-    store
-        .install_state(
-            group,
-            staged,
-            key_range_of(header),
-            applied_position_of(header),
-            /* log_base: none */ &[],
-        )
-        .map_err(EngineError::from)
+    let (key_range, applied) = (
+        key_range_of(reader.header()),
+        applied_position_of(reader.header()),
+    );
+    Ok(store.install_state(group, staged, key_range, applied, None)?)
 }
 
 /// Turns the loaded state into the start of a new cluster: skips `REVISIONS_SKIPPED` revisions,
@@ -228,14 +202,12 @@ fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
     let before = store.applied(META_GROUP);
     let applied = AppliedPosition {
         revision: before.revision + REVISIONS_SKIPPED,
-        cluster_id: [0; 16],
+        cluster_id: None,
         ..before
     };
     // The log's starting point, with `conf` as the configuration at the applied index.
-    let base = LogBase::after(&applied, (applied.index, conf));
-    store
-        .override_applied_position(META_GROUP, applied, &base.encode())
-        .map_err(EngineError::from)
+    let base = LogBase::after(&applied, Some((applied.index, conf)));
+    Ok(store.override_applied_position(META_GROUP, applied, &base)?)
 }
 
 /// Lists the files in the data directory and its known subdirectories, except for the lock file.
@@ -247,11 +219,8 @@ fn list_files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineErr
         dir.join(STORE_DIR),
         dir.join(SNAPSHOT_DIR),
     ] {
-        match fs.list(&directory) {
-            Ok(names) => found.extend(names.iter().map(|name| directory.join(name))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(io_error(&directory, &error)),
-        }
+        let names = list_dir(fs, &directory)?;
+        found.extend(names.iter().map(|name| directory.join(name)));
     }
     found.retain(|path| *path != dir.join(LOCK_FILE));
     Ok(found)
@@ -265,10 +234,7 @@ fn clear_unfinished_restore(fs: &dyn FileSystem, dir: &Path) -> Result<(), Engin
     if !paths.contains(&marker) {
         return Ok(());
     }
-    let remove = |path: &Path| match fs.remove(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path, &error)),
-        _ => Ok(()),
-    };
+    let remove = |path: &Path| unless_missing(path, fs.remove(path));
     // Delete the identity first. Without it, `open` rejects the directory and a restore can be
     // retried.
     remove(&dir.join(IDENTITY_FILE))?;

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::completions::Subscribers;
-use super::error::{EngineError, ErrorCode};
+use super::error::EngineError;
 use super::groups::Groups;
 use super::os_error;
 use super::snapshots::log_base::submit_log_base;
-use crate::store::{LogBase, SplitChild, Store};
+use crate::store::{SplitChild, Store};
 use crate::wal::{Batch, HardState, Wal, WalError};
 
 /// The groups that splits have created. `count` is their total since the engine was opened.
@@ -78,17 +78,15 @@ impl SplitChildren {
                 // snapshot or been removed.
                 Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
                 Err(WalError::Closed) => return Err(EngineError::closed()),
-                Err(error) => return Err(start_log_error(&child, &error)),
+                Err(error) => return Err(start_log_error(&child, error)),
                 Ok(()) => {}
             }
             let log = self.wal.group(child.group);
             let last_index = log.map_or(0, |log| log.last_index);
-            let conf = (child.applied.index, child.conf.clone());
-            let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
             // The state that the split gave the child acts as its initial snapshot.
             self.groups.get_or_create(child.group).reset_to_snapshot(
                 &child.applied,
-                conf,
+                child.log_base().conf,
                 last_index,
             );
             unreported.push(child);
@@ -101,22 +99,15 @@ impl SplitChildren {
 
     /// Submits the child's log base and initial hard state to the WAL.
     fn start_child_log(&self, child: &SplitChild) -> Result<(), WalError> {
-        let SplitChild {
-            group,
-            applied,
-            conf,
-            ..
-        } = child;
-        // The child's Raft configuration takes effect at the index of the split entry.
-        let base = LogBase::after(applied, (applied.index, conf.clone()));
-        submit_log_base(&self.wal, *group, &base)?;
+        let SplitChild { group, applied, .. } = child;
+        submit_log_base(&self.wal, *group, &child.log_base())?;
         // A vote request can create the child's replica before the split is applied here, so it may
         // already have voted. Never overwrite that vote.
         let durable = self.wal.durable_group(*group).unwrap_or_default();
         if durable.hard_state.term < applied.term {
             let state = HardState {
                 term: applied.term,
-                vote: 0,
+                vote: None,
                 commit: applied.index,
             };
             let submitted = self.wal.submit(Batch {
@@ -132,18 +123,8 @@ impl SplitChildren {
     }
 }
 
-fn start_log_error(child: &SplitChild, error: &WalError) -> EngineError {
-    EngineError::detailed(
-        ErrorCode::Failed,
-        &format!(
-            "cannot start the log of group {}, created by a split; this node has stopped",
-            child.group
-        ),
-        &error.to_string(),
-        &format!(
-            "{}; the split resumes at startup",
-            os_error::restart_remedy(&error.to_string())
-        ),
-        "no acknowledged write was lost",
-    )
+fn start_log_error(child: &SplitChild, error: WalError) -> EngineError {
+    let action = format!("start the log of group {}, created by a split", child.group);
+    let data_impact = "no acknowledged write was lost, and the split resumes at startup";
+    os_error::node_stopped(&action, error.into(), data_impact)
 }

@@ -18,20 +18,18 @@
 
 use std::path::PathBuf;
 
-use super::data_dir::DataDir;
+use super::core::Core;
 use super::dir_swap;
 use super::error::EngineError;
-use super::groups::{Groups, META_GROUP};
+use super::groups::META_GROUP;
 use super::handle::Engine;
-use super::identity::{Identity, xor_with_origin_id};
 use super::options::Options;
+use super::os_error::exists;
 use super::replay::replay;
 use super::restore::{self, check_restorable, create_cluster_dir};
 use super::snapshots::log_base::key_range_of;
-use super::snapshots::manager::SnapshotManager;
 use crate::snapshot::{Reader, SnapshotId};
 use crate::store::{AppliedPosition, Deadlines, KeyRange, StagedState, Store};
-use crate::wal::Wal;
 
 /// The bytes of rows that are copied in one write.
 const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -58,15 +56,7 @@ pub fn recover_data_dir(
                 "an in-memory disk cannot be recovered",
             ));
         }
-        let survivor = Survivor {
-            dir: &core.dir,
-            identity: *core.identity.lock(),
-            store: &core.store,
-            wal: &core.wal,
-            groups: &core.groups,
-            snapshots: &core.snapshots,
-        };
-        survivor.recover(snapshots, conf, options)
+        core.recover(snapshots, conf, options)
     })
 }
 
@@ -78,28 +68,19 @@ struct SurvivingShard {
     received_snapshot: Option<Reader>,
 }
 
-/// The open data directory of the surviving node.
-struct Survivor<'a> {
-    dir: &'a DataDir,
-    identity: Identity,
-    store: &'a Store,
-    wal: &'a Wal,
-    groups: &'a Groups,
-    snapshots: &'a SnapshotManager,
-}
-
-impl Survivor<'_> {
+/// `self` is the open data directory of the surviving node.
+impl Core {
     fn recover(
         &self,
         snapshots: &[SnapshotId],
         conf: Vec<u8>,
         options: Options,
     ) -> Result<PathBuf, EngineError> {
-        let identity = self.identity;
+        let identity = *self.identity.lock();
         let old_data_dir = self.dir.path().join(dir_swap::OLD_DATA_DIR);
         // Detect a repeated recovery. A directory that an earlier recovery built has the old data
         // set aside, and is `uninitialized` until its node first votes.
-        if identity.uninitialized && dir_swap::exists(self.dir.fs(), &old_data_dir)? {
+        if identity.uninitialized && exists(self.dir.fs(), &old_data_dir)? {
             return Ok(old_data_dir); // nothing left to do
         }
         let groups = self.store.groups();
@@ -109,16 +90,11 @@ impl Survivor<'_> {
             .reduce(AppliedPosition::max_with)
             .unwrap_or_default();
         check_restorable(applied, &conf, self.dir.path())?;
+        let (node_id, bootstrap_id) = (identity.node_id, identity.configured_bootstrap_id());
         let options = Options {
             dir: dir_swap::prepare(self.dir.fs(), self.dir.path())?,
-            node_id: identity.node_id,
-            // Only nodes with the same bootstrap id can form a cluster. It is derived from the
-            // configuration. A restore or recovery XORs it with a random *origin id*. Remove the
-            // survivor's origin id by XORing it again.
-            bootstrap_id: Some(xor_with_origin_id(
-                identity.bootstrap_id,
-                identity.origin_id,
-            )),
+            node_id: Some(node_id),
+            bootstrap_id: Some(bootstrap_id),
             ..options
         };
         let mut origin_id: [u8; 16] = options.random_id();
@@ -126,7 +102,7 @@ impl Survivor<'_> {
         // bootstrap id identifies the kind of state machine: key-value store or custom. Zeros leave
         // that half unchanged.
         origin_id[..8].fill(0);
-        create_cluster_dir(options, origin_id, |store| {
+        create_cluster_dir(options, (node_id, bootstrap_id), origin_id, |store| {
             let merged = store.create_staged_state();
             for shard in &mut self.shards(snapshots)? {
                 self.recover_shard(store, &merged, shard)?;
@@ -190,7 +166,7 @@ impl Survivor<'_> {
         self.copy_applied_state(store, shard.group, &staged)?;
         let group = self.groups.get_or_create(shard.group);
         let last_index = group.durable_index(self.wal.durable_seq());
-        replay(self.wal, store, shard.group, last_index)
+        replay(&self.wal, store, shard.group, last_index)
     }
 
     /// Copies the group's applied state into `store`.
@@ -200,10 +176,8 @@ impl Survivor<'_> {
         group: u32,
         staged: &StagedState,
     ) -> Result<(), EngineError> {
-        let activate = |key_range, applied| {
-            let no_log_base = &[];
-            Ok(store.install_state(group, staged, key_range, applied, no_log_base)?)
-        };
+        let activate =
+            |key_range, applied| Ok(store.install_state(group, staged, key_range, applied, None)?);
         let Some(mut export) = self.store.export(group) else {
             let (key_range, applied) = (KeyRange::default(), AppliedPosition::default());
             return activate(key_range, applied); // all data is in the log

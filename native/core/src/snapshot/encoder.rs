@@ -4,11 +4,10 @@
 use super::SnapshotError;
 use super::compress::compress;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Trailer,
+    CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, CHUNK_TARGET_BYTES, ChunkHeader, Summary, Trailer,
 };
 use super::header::{CONF_BYTES_MAX, Header};
 use super::rows::{push_row, row_bytes};
-use super::verify::Summary;
 use crate::bytes::u32_at;
 
 /// Methods that take `out` append complete parts to it. The snapshot is the concatenation of all
@@ -17,10 +16,8 @@ pub struct Encoder {
     /// The uncompressed rows of the current chunk.
     raw_rows: Vec<u8>,
     chunk_rows: u32,
-    /// The totals of the finished chunks, for the trailer.
-    summary: Summary,
-    /// The running checksum over the checksums of all parts so far.
-    combined_checksum: u32,
+    /// Describes the parts so far.
+    trailer: Trailer,
 }
 
 impl Encoder {
@@ -28,20 +25,20 @@ impl Encoder {
     ///
     /// Errors: `Rejected` if the Raft membership configuration, `header.conf`, is too large.
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Result<Encoder, SnapshotError> {
-        if header.conf.len() > CONF_BYTES_MAX {
+        if matches!(&header.conf, Some((_, conf)) if conf.len() > CONF_BYTES_MAX) {
             return Err(SnapshotError::rejected(
                 "the membership configuration is too large for a snapshot",
             ));
         }
         let encoded = header.encode();
         // The header ends with its checksum and four zero bytes.
-        let checksum = u32_at(&encoded, encoded.len() - 8);
+        let mut trailer = Trailer::default();
+        trailer.add_part(u32_at(&encoded, encoded.len() - 8));
         out.extend_from_slice(&encoded);
         Ok(Encoder {
             raw_rows: Vec::with_capacity(CHUNK_TARGET_BYTES),
             chunk_rows: 0,
-            summary: Summary::default(),
-            combined_checksum: crc32c::crc32c(&checksum.to_le_bytes()),
+            trailer,
         })
     }
 
@@ -70,7 +67,7 @@ impl Encoder {
         // Appends the rows after the space reserved for the header, and returns the method used.
         let compression = compress(&self.raw_rows, out);
         let chunk_header = ChunkHeader {
-            sequence: self.summary.chunks,
+            sequence: self.trailer.summary.chunks,
             compression,
             rows: self.chunk_rows,
             raw_length: self.raw_rows.len() as u32,
@@ -79,11 +76,7 @@ impl Encoder {
         // Adds the padding.
         out.resize(start + chunk_header.part_bytes(), 0);
         let checksum = chunk_header.write_into(&mut out[start..]);
-        self.combined_checksum =
-            crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
-        self.summary.chunks += 1;
-        self.summary.rows += u64::from(self.chunk_rows);
-        self.summary.raw_bytes += u64::from(chunk_header.raw_length);
+        self.trailer.add_chunk(&chunk_header, checksum);
         self.raw_rows.clear();
         self.chunk_rows = 0;
     }
@@ -91,13 +84,7 @@ impl Encoder {
     /// Appends the last chunk, if rows are left, and the trailer.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Summary {
         self.end_chunk(out);
-        let trailer = Trailer {
-            chunks: self.summary.chunks,
-            rows: self.summary.rows,
-            raw_bytes: self.summary.raw_bytes,
-            combined_checksum: self.combined_checksum,
-        };
-        out.extend_from_slice(&trailer.encode());
-        self.summary
+        out.extend_from_slice(&self.trailer.encode());
+        self.trailer.summary
     }
 }

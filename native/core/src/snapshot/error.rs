@@ -23,12 +23,17 @@ pub enum SnapshotError {
     #[error("{reason}")]
     Rejected { reason: String },
     #[error("cannot use the snapshot {}: {reason}", file.display())]
-    DiskFull { file: PathBuf, reason: String },
+    DiskFull {
+        file: PathBuf,
+        reason: String,
+        errno: Option<i32>,
+    },
     #[error("cannot {action} {}: {reason}", file.display())]
     Io {
         action: &'static str,
         file: PathBuf,
         reason: String,
+        errno: Option<i32>,
     },
 }
 
@@ -40,16 +45,19 @@ impl SnapshotError {
         file: &'a Path,
     ) -> impl FnOnce(io::Error) -> SnapshotError + 'a {
         move |error| {
-            if crate::sys::is_resource_exhaustion(&error) {
-                return SnapshotError::DiskFull {
-                    file: file.to_path_buf(),
-                    reason: error.to_string(),
-                };
-            }
-            SnapshotError::Io {
-                action,
-                file: file.to_path_buf(),
-                reason: error.to_string(),
+            let (file, reason, errno) = (file.into(), error.to_string(), error.raw_os_error());
+            match crate::sys::is_resource_exhaustion(&error) {
+                true => SnapshotError::DiskFull {
+                    file,
+                    reason,
+                    errno,
+                },
+                false => SnapshotError::Io {
+                    action,
+                    file,
+                    reason,
+                    errno,
+                },
             }
         }
     }

@@ -132,22 +132,43 @@ pub fn chunk_checksum(part: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&part[..28]), &part[CHUNK_HEADER_BYTES..])
 }
 
+/// The totals of a snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub chunks: u32,
+    pub rows: u64,
+    /// The size of all rows before compression.
+    pub raw_bytes: u64,
+}
+
 /// The last part of a snapshot. Its totals prove that no chunk is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Trailer {
-    pub chunks: u32,
-    pub rows: u64,
-    pub raw_bytes: u64,
+    pub summary: Summary,
+    /// The checksum of the checksums of all earlier parts.
     pub combined_checksum: u32,
 }
 
 impl Trailer {
+    /// Accounts for the next part, which has this checksum.
+    pub fn add_part(&mut self, checksum: u32) {
+        self.combined_checksum =
+            crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
+    }
+
+    pub fn add_chunk(&mut self, chunk: &ChunkHeader, checksum: u32) {
+        self.add_part(checksum);
+        self.summary.chunks += 1;
+        self.summary.rows += u64::from(chunk.rows);
+        self.summary.raw_bytes += u64::from(chunk.raw_length);
+    }
+
     pub fn encode(&self) -> [u8; TRAILER_BYTES] {
         let mut out = [0; TRAILER_BYTES];
         out[0..8].copy_from_slice(&TRAILER_MAGIC);
-        put_u32(&mut out, 8, self.chunks);
-        put_u64(&mut out, 16, self.rows);
-        put_u64(&mut out, 24, self.raw_bytes);
+        put_u32(&mut out, 8, self.summary.chunks);
+        put_u64(&mut out, 16, self.summary.rows);
+        put_u64(&mut out, 24, self.summary.raw_bytes);
         put_u32(&mut out, 32, self.combined_checksum);
         let checksum = crc32c::crc32c(&out[..36]);
         put_u32(&mut out, 36, checksum);
@@ -168,9 +189,11 @@ impl Trailer {
             return Err((12, "the trailer is malformed"));
         }
         Ok(Trailer {
-            chunks: u32_at(bytes, 8),
-            rows: u64_at(bytes, 16),
-            raw_bytes: u64_at(bytes, 24),
+            summary: Summary {
+                chunks: u32_at(bytes, 8),
+                rows: u64_at(bytes, 16),
+                raw_bytes: u64_at(bytes, 24),
+            },
             combined_checksum: u32_at(bytes, 32),
         })
     }

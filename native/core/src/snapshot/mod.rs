@@ -27,14 +27,13 @@ mod writer;
 pub use encoder::Encoder;
 pub use error::SnapshotError;
 pub use format::{
-    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, SnapshotKey, snapshot_key_from_name,
-    snapshot_name,
+    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, SnapshotKey, Summary,
+    snapshot_key_from_name, snapshot_name,
 };
-pub use header::{CONF_BYTES_MAX, Header, SnapshotId, VERSION};
-pub use reader::{Reader, verify};
+pub use header::{CONF_BYTES_MAX, Header, SnapshotId, SnapshotKind, VERSION};
+pub use reader::Reader;
 pub use receiver::{Announcement, Receiver};
 pub use rows::{Row, Rows};
-pub use verify::Summary;
 pub use writer::Writer;
 
 /// The private decoders that `native/fuzz` tests.

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotError;
-use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, TRAILER_BYTES, Trailer, is_trailer};
+use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, Summary, TRAILER_BYTES, Trailer, is_trailer};
 use super::header::{HEADER_BYTES_MIN, Header, header_length};
 use super::rows::{Row, Rows};
-use super::verify::{Summary, Verifier};
+use super::verify::Verifier;
 use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// An open snapshot with a valid header and trailer and a consistent sequence of chunk headers. A
@@ -71,18 +71,18 @@ impl Reader {
             file_length,
         };
         let header = scanner.read_header(from)?;
+        let mut end = from + header.len() as u64;
         let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
         // The third value is the header's checksum.
         let (header, raw_bytes_max, _) = decoded?;
         let mut offsets = vec![from];
-        let mut end = from + header.encoded_len() as u64;
         let summary = loop {
             offsets.push(end);
             // `offsets` now holds the header's offset, one offset per earlier chunk, and `end`.
             // Subtracting 2 thus gives the number of earlier chunks.
             match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
                 ScannedPart::Chunk(bytes) => end += bytes,
-                ScannedPart::Trailer(trailer) => break trailer,
+                ScannedPart::Trailer(trailer) => break trailer.summary,
             }
         };
         offsets.push(end + TRAILER_BYTES as u64);
@@ -91,11 +91,7 @@ impl Reader {
             path: path.to_path_buf(),
             header,
             raw_bytes_max,
-            summary: Summary {
-                chunks: summary.chunks,
-                rows: summary.rows,
-                raw_bytes: summary.raw_bytes,
-            },
+            summary,
             offsets,
             verifier: Verifier::new(path, from),
             verified_parts: 0,
@@ -295,7 +291,7 @@ impl PartScanner<'_> {
         let prefix = self.read(offset, TRAILER_BYTES)?;
         if is_trailer(&prefix) {
             let trailer = Trailer::decode(&prefix).map_err(damaged)?;
-            if trailer.chunks != sequence {
+            if trailer.summary.chunks != sequence {
                 return Err(damaged((
                     /* field offset */ 8,
                     "the trailer's chunk count does not match the file",
@@ -316,17 +312,4 @@ impl PartScanner<'_> {
         }
         Ok(ScannedPart::Chunk(bytes))
     }
-}
-
-/// Reads and verifies a file that holds one snapshot, and passes every row to `is_valid_row`.
-///
-/// Errors: `Damaged`, `Version`, `Io`.
-pub fn verify(
-    fs: &dyn FileSystem,
-    path: &Path,
-    is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
-) -> Result<(Header, Summary), SnapshotError> {
-    let mut reader = Reader::open_single(fs, path)?;
-    reader.verify_all(is_valid_row)?;
-    Ok((reader.header().clone(), reader.summary()))
 }

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotError;
-use super::format::{PART_BYTES_MAX, TRAILER_BYTES, is_trailer};
-use super::header::{HEADER_BYTES_MIN, Header, SnapshotId, part_bytes};
+use super::format::{CHUNK_HEADER_BYTES, PART_BYTES_MAX, TRAILER_BYTES, is_trailer};
+use super::header::{Header, SnapshotId, part_bytes};
 use super::rows::Row;
 use super::verify::Verifier;
-use super::writer::{append, remove_if_exists, sync_and_rename};
+use super::writer::{append, sync_and_rename};
 use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// The file is synced each time this many bytes have been written. One large sync at the end would
@@ -66,30 +66,10 @@ impl Receiver {
                 "the announced part count or size of the snapshot is invalid",
             ));
         }
-        let mut receiver = match fs.open(partial_path, OpenMode::Write) {
-            Ok(file) => Receiver::at_start(file, path, partial_path, announcement),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let file = fs
-                    .open(partial_path, OpenMode::Create)
-                    .map_err(SnapshotError::io("create", partial_path))?;
-                Receiver::at_start(file, path, partial_path, announcement)
-            }
-            Err(error) => return Err(SnapshotError::io("open", partial_path)(error)),
-        };
-        receiver.resume(is_valid_row)?;
-        if receiver.verifier.is_complete() {
-            receiver.finish(fs)?;
-        }
-        Ok(receiver)
-    }
-
-    fn at_start(
-        file: Arc<dyn File>,
-        path: &Path,
-        partial_path: &Path,
-        announcement: Announcement,
-    ) -> Receiver {
-        Receiver {
+        let file = sys::unless_missing(fs.open(partial_path, OpenMode::Write))
+            .and_then(|file| file.map_or_else(|| fs.open(partial_path, OpenMode::Create), Ok))
+            .map_err(SnapshotError::io("open", partial_path))?;
+        let mut receiver = Receiver {
             announcement,
             file,
             partial_path: partial_path.to_path_buf(),
@@ -98,7 +78,12 @@ impl Receiver {
             next_part: 0,
             verifier: Verifier::new(partial_path, /* offset */ 0),
             is_done: false,
+        };
+        receiver.resume(is_valid_row)?;
+        if receiver.verifier.is_complete() {
+            receiver.finish(fs)?;
         }
+        Ok(receiver)
     }
 
     pub fn announcement(&self) -> &Announcement {
@@ -113,10 +98,6 @@ impl Receiver {
 
     pub fn is_done(&self) -> bool {
         self.is_done
-    }
-
-    pub fn header(&self) -> Option<&Header> {
-        self.verifier.header()
     }
 
     /// Verifies and writes one part, which must be the next expected one. After the last part, the
@@ -257,7 +238,7 @@ impl Receiver {
         let remaining = file_length - offset;
         // Read just enough for `part_bytes` to determine the part's length, and then the whole
         // part.
-        read(remaining.min(HEADER_BYTES_MIN as u64) as usize, part)?;
+        read(remaining.min(CHUNK_HEADER_BYTES as u64) as usize, part)?;
         match part_bytes(part, self.next_part == 0) {
             Some(bytes) if bytes as u64 <= remaining => read(bytes, part).map(|()| true),
             _ => Ok(false),
@@ -279,10 +260,5 @@ impl Receiver {
         sync_and_rename(fs, &*self.file, &self.partial_path, &self.path)?;
         self.is_done = true;
         Ok(())
-    }
-
-    /// Cancels the transfer and deletes the partial file.
-    pub fn abandon(self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
-        remove_if_exists(fs, &self.partial_path)
     }
 }

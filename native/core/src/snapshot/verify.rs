@@ -20,25 +20,16 @@ use super::format::{CHUNK_HEADER_BYTES, ChunkHeader, FormatError, Trailer, is_tr
 use super::header::Header;
 use super::rows::{Row, Rows};
 
-/// The totals of a snapshot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
-    pub chunks: u32,
-    pub rows: u64,
-    /// The size of all rows before compression.
-    pub raw_bytes: u64,
-}
-
 /// The verification state after the parts seen so far.
+#[derive(Default)]
 pub struct Verifier {
     file: PathBuf,
     /// The file offset of the next part.
     offset: u64,
-    /// The verified header, and the maximum uncompressed chunk size that it declares.
-    header: Option<(Header, usize)>,
-    /// The running checksum over the checksums of all parts so far.
-    combined_checksum: u32,
-    summary: Summary,
+    /// The maximum uncompressed chunk size that the header declares. `None` before the header.
+    raw_bytes_max: Option<usize>,
+    /// The trailer that would follow the parts so far.
+    expected_trailer: Trailer,
     /// The last key of the most recent chunk. All later keys must be greater.
     last_key: Vec<u8>,
     /// The uncompressed rows of the most recent chunk.
@@ -52,17 +43,8 @@ impl Verifier {
         Verifier {
             file: file.to_path_buf(),
             offset,
-            header: None,
-            combined_checksum: 0,
-            summary: Summary::default(),
-            last_key: Vec::new(),
-            raw_rows: Vec::new(),
-            complete: false,
+            ..Verifier::default()
         }
-    }
-
-    pub fn header(&self) -> Option<&Header> {
-        self.header.as_ref().map(|(header, _)| header)
     }
 
     /// Returns true once the trailer has been verified.
@@ -83,15 +65,14 @@ impl Verifier {
         part: &[u8],
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let Some((_, raw_bytes_max)) = &self.header else {
-            let (header, raw_bytes_max, checksum) =
+        let Some(raw_bytes_max) = self.raw_bytes_max else {
+            let (_, raw_bytes_max, checksum) =
                 Header::decode(part, &self.file).map_err(|error| error.offset_by(self.offset))?;
-            self.combined_checksum = crc32c::crc32c(&checksum.to_le_bytes());
-            self.header = Some((header, raw_bytes_max));
+            self.expected_trailer.add_part(checksum);
+            self.raw_bytes_max = Some(raw_bytes_max);
             self.offset += part.len() as u64;
             return Ok(());
         };
-        let raw_bytes_max = *raw_bytes_max;
         // An error is a byte offset within the part, and a description.
         let result = if self.complete {
             Err((/* offset */ 0, "extra data after the trailer"))
@@ -112,7 +93,7 @@ impl Verifier {
         is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), FormatError> {
         let (chunk_header, checksum) = ChunkHeader::decode_verified(part, raw_bytes_max)?;
-        if chunk_header.sequence != self.summary.chunks {
+        if chunk_header.sequence != self.expected_trailer.summary.chunks {
             return Err((
                 /* offset of `sequence` */ 4,
                 "a chunk is out of sequence",
@@ -141,23 +122,12 @@ impl Verifier {
         )?;
         self.last_key.clear();
         self.last_key.extend_from_slice(last_key);
-        self.combined_checksum =
-            crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
-        self.summary.chunks += 1;
-        self.summary.rows += u64::from(chunk_header.rows);
-        self.summary.raw_bytes += u64::from(chunk_header.raw_length);
+        self.expected_trailer.add_chunk(&chunk_header, checksum);
         Ok(())
     }
 
     fn verify_trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
-        let trailer = Trailer::decode(part)?;
-        let expected = Trailer {
-            chunks: self.summary.chunks,
-            rows: self.summary.rows,
-            raw_bytes: self.summary.raw_bytes,
-            combined_checksum: self.combined_checksum,
-        };
-        if trailer != expected {
+        if Trailer::decode(part)? != self.expected_trailer {
             return Err((
                 /* offset of the totals */ 8,
                 "the trailer does not match the chunks",

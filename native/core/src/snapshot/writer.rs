@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::SnapshotError;
 use super::encoder::Encoder;
+use super::format::Summary;
 use super::header::Header;
-use super::verify::Summary;
 use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// The file is synced whenever this many bytes are unsynced. One large sync at the end would delay
@@ -40,7 +40,8 @@ impl Writer {
     ) -> Result<Writer, SnapshotError> {
         let mut encoded_header = Vec::new();
         let encoder = Encoder::begin(header, &mut encoded_header)?;
-        remove_if_exists(fs, temp_path)?;
+        sys::unless_missing(fs.remove(temp_path))
+            .map_err(SnapshotError::io("remove", temp_path))?;
         let file = fs
             .open(temp_path, OpenMode::Create)
             .map_err(SnapshotError::io("create", temp_path))?;
@@ -79,11 +80,6 @@ impl Writer {
         let written = self.write(&chunk);
         self.chunk_buffer = chunk;
         written
-    }
-
-    /// Returns the bytes written so far.
-    pub fn bytes(&self) -> u64 {
-        self.written_bytes
     }
 
     /// Completes the file and makes it durable under its final name, replacing any existing file.
@@ -145,13 +141,4 @@ pub(super) fn sync_and_rename(
         .map_err(SnapshotError::io("rename", from))?;
     let dir = to.parent().expect("a snapshot path has a parent directory");
     fs.sync_dir(dir).map_err(SnapshotError::io("sync", dir))
-}
-
-pub(super) fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), SnapshotError> {
-    match fs.remove(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(SnapshotError::io("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
 }

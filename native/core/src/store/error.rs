@@ -3,7 +3,6 @@
 //! (safety rule 6 in docs/internals/safety-rules.md).
 
 use crate::command::BatchError;
-use crate::sys;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
@@ -25,7 +24,7 @@ pub enum StoreError {
     #[error("the disk is full: {reason}")]
     DiskFull { reason: String },
     #[error("cannot read or write the store: {reason}")]
-    Io { reason: String },
+    Io { reason: String, errno: Option<i32> },
     /// No replica can apply the log entry, so the group must stop applying its log.
     #[error("cannot apply log entry {index}: {reason}")]
     InvalidEntry { index: u64, reason: String },
@@ -95,11 +94,21 @@ impl From<rocksdb::Error> for StoreError {
     }
 }
 
-/// Classifies an error of RocksDB. Its kind is not enough: RocksDB reports corruption whenever it
+/// Classifies an error of RocksDB. Only this function looks at the text of an error. That cannot be
+/// avoided, because RocksDB's C API returns nothing else: it has no errno, and `kind` is itself
+/// parsed from the text. The kind is not enough, because RocksDB reports corruption whenever it
 /// cannot open a table file, even for lack of permission or file descriptors. That is corruption
 /// only if the file is missing.
 fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
-    match (kind, sys::errno_in(&reason)) {
+    const ERRNO_MAX: i32 = 133; // the highest on Linux
+    let find = |errno| {
+        let text = std::io::Error::from_raw_os_error(errno).to_string();
+        let (description, _) = text.split_once(" (os error")?;
+        // The description comes after any path, and may be a prefix of another description.
+        Some((reason.rfind(description)?, description.len(), errno))
+    };
+    let errno = (1..=ERRNO_MAX).filter_map(find).max().map(|found| found.2);
+    match (kind, errno) {
         (_, Some(libc::ENOSPC)) => StoreError::DiskFull { reason },
         (rocksdb::ErrorKind::Corruption, None | Some(libc::ENOENT)) => {
             StoreError::Corrupted { reason }
@@ -107,12 +116,15 @@ fn classify(kind: rocksdb::ErrorKind, reason: String) -> StoreError {
         // Removes RocksDB's own diagnosis, which surrounds the real cause.
         (rocksdb::ErrorKind::Corruption, Some(_)) => {
             let cause = reason.trim_start_matches("Corruption: ");
-            let cause = cause.split(" The file ").next().unwrap_or(cause);
-            StoreError::Io {
-                reason: cause.trim().to_owned(),
-            }
+            let reason = cause
+                .split(" The file ")
+                .next()
+                .unwrap_or(cause)
+                .trim()
+                .to_owned();
+            StoreError::Io { reason, errno }
         }
-        _ => StoreError::Io { reason },
+        _ => StoreError::Io { reason, errno },
     }
 }
 
@@ -131,10 +143,14 @@ mod tests {
             classify(rocksdb::ErrorKind::Corruption, reason)
         };
         for errno in [libc::EACCES, libc::EMFILE, libc::ENFILE, libc::EIO] {
-            let StoreError::Io { reason } = classified(errno) else {
+            let StoreError::Io {
+                reason,
+                errno: found,
+            } = classified(errno)
+            else {
                 panic!("errno {errno} is not an I/O error");
             };
-            assert_eq!(sys::errno_in(&reason), Some(errno));
+            assert_eq!(found, Some(errno));
             assert!(!reason.to_lowercase().contains("corrupt"), "{reason}");
         }
         let missing = classified(libc::ENOENT);

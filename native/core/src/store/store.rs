@@ -35,7 +35,7 @@ use super::apply::executor::Executor;
 use super::apply::overlay::{Overlay, Value};
 use super::apply::stored_rows::StoredRows;
 use super::backup::replay::BackupReplay;
-use super::db::database::{Database, read_metadata_rows};
+use super::db::database::{Database, read_group_rows};
 use super::db::flush::Flusher;
 use super::db::keys::{
     METADATA_PREFIX, NEVER, client_row_ranges, data_prefix, locate_exported_row, log_base_key,
@@ -61,8 +61,8 @@ use super::shard::published::{PendingWrite, PublishedGroups, PublishedState};
 use super::txn::lock_table::TxnLocks;
 use super::watch::change_log::ChangeLog;
 use super::{
-    AppliedPosition, ApplyMode, Deadlines, Export, KeyRange, ReadSnapshot, SplitChild, StagedState,
-    StoreError, StoreOptions, TxnLockInfo,
+    AppliedPosition, ApplyMode, Deadlines, Export, KeyRange, LogBase, ReadSnapshot, SplitChild,
+    StagedState, StoreError, StoreOptions, TxnLockInfo,
 };
 use crate::record::RecordView;
 
@@ -411,18 +411,21 @@ impl Store {
         self.flusher.flush_memtables()
     }
 
-    /// Durably stores a group's `GroupState` and encoded `LogBase`. Changes nothing in memory but
+    /// Durably stores a group's `GroupState` and `LogBase`. Changes nothing in memory but
     /// the flushed indexes.
     fn write_state(
         &self,
         group: u32,
         descriptor: &RangeDescriptor,
         applied: AppliedPosition,
-        log_base: &[u8],
+        log_base: Option<&LogBase>,
     ) -> Result<(), StoreError> {
         let mut batch = WriteBatchBuilder::started();
         put_group_state(&mut batch, group, descriptor, applied);
-        batch.put_metadata(&log_base_key(group), log_base);
+        match log_base {
+            Some(log_base) => batch.put_metadata(&log_base_key(group), &log_base.encode()),
+            None => batch.delete(&METADATA_PREFIX, &log_base_key(group)),
+        }
         self.write_durably(batch)?;
         // The flush also persisted all other groups, so update the last durable index of each.
         self.flusher.reload_flushed_indexes()
@@ -565,8 +568,8 @@ impl Store {
 
     /// Durably makes the staged rows the state of `group`, with the given key range and applied
     /// position. Discards the effects of log entries that the group has executed but not yet
-    /// written. `log_base` is an encoded `LogBase`, the point at which the group's Raft log must
-    /// now begin. It is stored until `delete_log_base`.
+    /// written. `log_base` is the point at which the group's Raft log must now begin. It is stored
+    /// until `delete_log_base`.
     ///
     /// After an error, call this again, because the old state may already be lost.
     ///
@@ -587,7 +590,7 @@ impl Store {
         staged: &StagedState,
         key_range: KeyRange,
         applied: AppliedPosition,
-        log_base: &[u8],
+        log_base: Option<&LogBase>,
     ) -> Result<(), StoreError> {
         let writer = &mut *self.writer.lock();
         let staged = staged.clone();
@@ -618,22 +621,21 @@ impl Store {
         &self,
         group: u32,
         applied: AppliedPosition,
-        log_base: &[u8],
+        log_base: &LogBase,
     ) -> Result<(), StoreError> {
         let _writer = self.writer.lock();
         // The group is missing if it has no applied state on this node.
         let descriptor = self.published.descriptor(group);
         let descriptor = descriptor.ok_or(StoreError::WrongShard)?;
-        self.write_state(group, &descriptor, applied, log_base)
+        self.write_state(group, &descriptor, applied, Some(log_base))
     }
 
-    /// Returns each stored `LogBase`, encoded, with its group. After a crash, the group's Raft log
+    /// Returns each stored `LogBase` with its group. After a crash, the group's Raft log
     /// may not have been reset to it yet.
-    pub fn pending_log_bases(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
-        let rows = read_metadata_rows(&self.database.db)?.into_iter();
-        Ok(rows
-            .filter_map(|(key, value)| Some((parse_log_base_key(&key)?, value)))
-            .collect())
+    pub fn pending_log_bases(&self) -> Result<Vec<(u32, LogBase)>, StoreError> {
+        read_group_rows(&self.database.db, parse_log_base_key, |value| {
+            LogBase::decode(value).ok_or_else(|| StoreError::corrupted("a log base is malformed"))
+        })
     }
 
     /// Deletes a log base once the group's Raft log has been durably reset to it. The deletion is
@@ -732,7 +734,7 @@ impl Store {
         let (database, published) = (&self.database, &self.published);
         let applied = merge::merge_rows(database, published, has_ttls, group, merged, deadlines)?;
         let all_keys = KeyRange::default();
-        self.install_state(group, merged, all_keys, applied, /* log_base */ &[])
+        self.install_state(group, merged, all_keys, applied, /* log_base */ None)
     }
 
     /// Deletes the group's state, and writes a tombstone that bans `replica_id` and all lower ids

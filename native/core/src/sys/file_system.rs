@@ -164,10 +164,7 @@ pub fn read_file(fs: &dyn FileSystem, path: &Path) -> io::Result<Vec<u8>> {
 /// during the call leaves either the old or the new contents.
 pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = PathBuf::from(format!("{}.tmp", path.display()));
-    match fs.remove(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    unless_missing(fs.remove(&temporary))?;
     let file = fs.open(&temporary, OpenMode::Create)?;
     write_all_at(&*file, 0, &mut [IoSlice::new(bytes)])?;
     file.sync()?;
@@ -178,16 +175,12 @@ pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io:
     )
 }
 
-/// Returns the errno whose description `message` contains. RocksDB reports an errno only as text.
-pub(crate) fn errno_in(message: &str) -> Option<i32> {
-    const ERRNO_MAX: i32 = 133; // the highest on Linux
-    let find = |errno| {
-        let text = io::Error::from_raw_os_error(errno).to_string();
-        let (description, _) = text.split_once(" (os error")?;
-        // The description comes after any path, and may be a prefix of another description.
-        Some((message.rfind(description)?, description.len(), errno))
-    };
-    (1..=ERRNO_MAX).filter_map(find).max().map(|found| found.2)
+/// Returns `None` if the operation failed because its file or directory does not exist.
+pub(crate) fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Returns true if the error means that disk space, quota, file descriptors or memory ran out. The

@@ -13,7 +13,7 @@ pub enum WalError {
     /// `last_index` is `None` if the end of the lost range is unknown.
     #[error(
         "the log is corrupted: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
-        .file.display(), RangeEnd(.last_index)
+        .file.display(), .last_index.map_or("onward".to_owned(), |last| format!("to {last}"))
     )]
     Corrupted {
         file: PathBuf,
@@ -23,7 +23,7 @@ pub enum WalError {
         last_index: Option<u64>,
         reason: &'static str,
     },
-    /// The file was written by a newer version of eraft. No file was modified.
+    /// The file was written by another version of eraft. No file was modified.
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
     UnsupportedFormat { file: PathBuf, found: u32 },
     /// A system call failed. `resource_exhausted` marks a possibly temporary error, such as a full
@@ -32,8 +32,7 @@ pub enum WalError {
     Io {
         operation: &'static str,
         file: PathBuf,
-        /// The errno, if there is one.
-        code: Option<i32>,
+        errno: Option<i32>,
         resource_exhausted: bool,
         not_found: bool,
         message: String,
@@ -42,12 +41,8 @@ pub enum WalError {
     #[error("a WAL thread panicked: {message}")]
     Panicked { message: String },
     /// The caller violated the contract of `Wal::submit`. Nothing was queued.
-    #[error("invalid WAL batch: {reason} (group {group}, index {index})")]
-    InvalidBatch {
-        group: u32,
-        index: u64,
-        reason: &'static str,
-    },
+    #[error("invalid WAL batch: {reason}")]
+    InvalidBatch { reason: String },
     /// The `WalOptions` are invalid. No file was modified.
     #[error("invalid WAL option: {reason}")]
     InvalidOptions { reason: &'static str },
@@ -62,12 +57,23 @@ pub enum WalError {
 }
 
 impl WalError {
+    pub(super) fn invalid_batch(reason: impl Into<String>) -> Self {
+        Self::InvalidBatch {
+            reason: reason.into(),
+        }
+    }
+
+    /// Like `invalid_batch`, for a reason that concerns one index of a group's log.
+    pub(super) fn invalid_at(group: u32, index: u64, reason: &str) -> Self {
+        Self::invalid_batch(format!("{reason} (group {group}, index {index})"))
+    }
+
     /// Returns a function that adds the operation and the file name to an I/O error.
     pub(super) fn io(operation: &'static str, file: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io {
             operation,
             file: file.to_path_buf(),
-            code: error.raw_os_error(),
+            errno: error.raw_os_error(),
             resource_exhausted: sys::is_resource_exhaustion(&error),
             not_found: error.kind() == io::ErrorKind::NotFound,
             message: error.to_string(),
@@ -80,7 +86,7 @@ impl WalError {
         move |error| Self::Io {
             operation: "sync",
             file: file.to_path_buf(),
-            code: error.raw_os_error(),
+            errno: error.raw_os_error(),
             resource_exhausted: false,
             not_found: false,
             message: error.to_string(),
@@ -97,17 +103,5 @@ impl WalError {
                 ..
             }
         )
-    }
-}
-
-/// Formats the end of a range of lost entries as "to N", or as "onward" if the end is unknown.
-struct RangeEnd<'a>(&'a Option<u64>);
-
-impl std::fmt::Display for RangeEnd<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Some(last) => write!(f, "to {last}"),
-            None => f.write_str("onward"),
-        }
     }
 }

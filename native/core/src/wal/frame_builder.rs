@@ -21,8 +21,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::group::Location;
 use super::items::{BASE_BYTES, HARD_STATE_BYTES, Item, REMOVE_GROUP_BYTES, conf_bytes};
-use super::layout::FRAME_OVERHEAD_BYTES;
+use super::layout::{FRAME_OVERHEAD_BYTES, IndexRange};
 use super::queue::{QueuedBase, QueuedRecord, Submission};
 use super::remove_group;
 use super::state::State;
@@ -38,8 +39,8 @@ pub struct Frame {
     pub record_slices: Vec<(Arc<Vec<u8>>, Range<usize>)>,
     /// Total size of the items and records.
     pub body_bytes: usize,
-    /// (group, first index, last index) of the records. `None` unless they all belong to one group.
-    pub index_range: Option<(u32, u64, u64)>,
+    /// `None` unless the records all belong to one group.
+    pub index_range: Option<IndexRange>,
     has_several_groups: bool,
     hard_states: Vec<(u32, HardState)>,
     /// (group, entry index, encoded configuration).
@@ -205,11 +206,13 @@ impl Frame {
         }
     }
 
-    fn extend_index_range(&mut self, record: &QueuedRecord) {
+    fn extend_index_range(&mut self, &QueuedRecord { group, index, .. }: &QueuedRecord) {
+        let (first, last) = (index, index);
         self.index_range = match self.index_range {
-            None if !self.has_several_groups => Some((record.group, record.index, record.index)),
-            Some((group, first, last)) if group == record.group => {
-                Some((group, first.min(record.index), last.max(record.index)))
+            None if !self.has_several_groups => Some(IndexRange { group, first, last }),
+            Some(range) if range.group == group => {
+                let (first, last) = (range.first.min(index), range.last.max(index));
+                Some(IndexRange { group, first, last })
             }
             _ => {
                 self.has_several_groups = true;
@@ -320,7 +323,11 @@ fn publish_records(state: &mut State, count: usize, segment: u64, offset: &mut u
         // The serial number, which counts all submitted records, distinguishes this record from a
         // later one that overwrote the same index.
         let serial = submission.first_serial + position as u64;
-        group.set_location(record.index, serial, segment as u32, *offset);
+        group.set_location(
+            record.index,
+            serial,
+            Location::new(segment, *offset, record.length),
+        );
         *offset += record.length;
         let bytes = &submission.bytes[record.offset as usize..];
         let header = record::parse_trusted(bytes)

@@ -10,19 +10,60 @@
 //! from it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::items::CheckpointedGroup;
 use super::types::{Base, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState};
 
-/// The position of a record on disk. It takes 12 bytes, so a million retained entries cost 12 MB.
+/// The position of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The number of the segment (WAL file). Zero if the record is not durable yet; `offset` then
-    /// holds the low 32 bits of the record's serial number.
-    pub segment: u32,
+    segment: NonZeroU32,
     pub offset: u32,
     pub length: u32,
+}
+
+impl Location {
+    pub fn new(segment: u64, offset: u32, length: u32) -> Location {
+        let segment = NonZeroU32::new(segment as u32).expect("segment numbers start at 1");
+        Location {
+            segment,
+            offset,
+            length,
+        }
+    }
+
+    pub fn segment(&self) -> u64 {
+        self.segment.get().into()
+    }
+}
+
+/// Where a retained entry is. It takes 12 bytes, so a million entries cost 12 MB.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Slot {
+    Durable(Location),
+    /// The record is only in the tail. `serial` is the low 32 bits of its serial number.
+    Queued {
+        serial: u32,
+        length: u32,
+    },
+}
+
+const _: () = assert!(size_of::<Slot>() == 12);
+
+impl Slot {
+    pub fn length(self) -> u32 {
+        let (Slot::Durable(Location { length, .. }) | Slot::Queued { length, .. }) = self;
+        length
+    }
+
+    pub fn location(self) -> Option<Location> {
+        match self {
+            Slot::Durable(location) => Some(location),
+            Slot::Queued { .. } => None,
+        }
+    }
 }
 
 /// A record that is cached in memory.
@@ -71,8 +112,8 @@ pub struct GroupLog {
     /// durable, `persisted.compacted` is lower than this index.
     pub compacted_index: u64,
     pub compacted_term: u64,
-    /// Locations of the entries, starting at `compacted_index + 1`.
-    pub(super) locations: VecDeque<Location>,
+    /// The entries, starting at `compacted_index + 1`.
+    slots: VecDeque<Slot>,
     /// (first index, term) of each run of retained entries with the same term.
     pub(super) term_runs: VecDeque<(u64, u64)>,
     /// The records of the last `tail.len()` entries, in ascending order of serial number.
@@ -105,7 +146,7 @@ pub struct GroupLog {
 
 impl GroupLog {
     pub fn last_index(&self) -> u64 {
-        self.compacted_index + self.locations.len() as u64
+        self.compacted_index + self.slots.len() as u64
     }
 
     pub fn first_index(&self) -> u64 {
@@ -128,18 +169,16 @@ impl GroupLog {
         Some(self.term_runs[run - 1].1)
     }
 
-    /// Returns the location of a retained entry.
-    pub fn location(&self, index: u64) -> Option<Location> {
+    /// Returns the slot of a retained entry.
+    pub fn slot(&self, index: u64) -> Option<Slot> {
         let position = index.checked_sub(self.first_index())?;
-        self.locations.get(position as usize).copied()
+        self.slots.get(position as usize).copied()
     }
 
     /// Marks the entries up to `index` as no longer needed. Entries that are not durable yet are
     /// never released.
     pub fn release_through(&mut self, index: u64) {
-        let durable_count = self
-            .locations
-            .partition_point(|location| location.segment != 0) as u64;
+        let durable_count = self.slots.partition_point(|slot| slot.location().is_some()) as u64;
         self.released_index = self
             .released_index
             .max(index.min(self.compacted_index + durable_count));
@@ -149,7 +188,7 @@ impl GroupLog {
     fn truncate_from(&mut self, index: u64) {
         let dropped = (self.last_index() + 1 - index) as usize;
         self.tail.truncate(self.tail.len().saturating_sub(dropped));
-        self.locations.truncate(self.locations.len() - dropped);
+        self.slots.truncate(self.slots.len() - dropped);
         while self
             .term_runs
             .back()
@@ -161,7 +200,7 @@ impl GroupLog {
 
     /// Appends an entry, replacing any existing entries from `index` onward. `index` must not
     /// exceed `last_index() + 1`.
-    pub fn push(&mut self, index: u64, term: u64, location: Location) {
+    pub fn push(&mut self, index: u64, term: u64, slot: Slot) {
         assert!(
             index > self.compacted_index && index <= self.last_index() + 1,
             "the entry's index must be after the compacted index and must not leave a gap"
@@ -169,7 +208,7 @@ impl GroupLog {
         if index <= self.last_index() {
             self.truncate_from(index);
         }
-        self.locations.push_back(location);
+        self.slots.push_back(slot);
         if self.term_runs.back().is_none_or(|&(_, last)| last != term) {
             self.term_runs.push_back((index, term));
         }
@@ -184,15 +223,11 @@ impl GroupLog {
         (offset, length): (u32, u32),
         serial: u64,
     ) {
-        self.push(
-            index,
-            term,
-            Location {
-                segment: 0,
-                offset: serial as u32,
-                length,
-            },
-        );
+        let slot = Slot::Queued {
+            serial: serial as u32,
+            length,
+        };
+        self.push(index, term, slot);
         self.tail.push_back(TailEntry {
             bytes: bytes.clone(),
             offset,
@@ -202,24 +237,13 @@ impl GroupLog {
 
     /// Sets the location of a record that has become durable. Does nothing if the entry has since
     /// been overwritten.
-    pub fn set_location(&mut self, index: u64, serial: u64, segment: u32, offset: u32) {
-        let Some(position) = index.checked_sub(self.first_index()) else {
-            return;
-        };
-        if let Some(location) = self.locations.get_mut(position as usize)
-            && location.segment == 0
-            && location.offset == serial as u32
-        {
-            *location = Location {
-                segment,
-                offset,
-                length: location.length,
-            };
-        }
+    pub fn set_location(&mut self, index: u64, serial: u64, location: Location) {
+        let (serial, length) = (serial as u32, location.length);
+        self.relocate(index, Slot::Queued { serial, length }, location);
     }
 
     /// Returns true if an overwrite or a base is queued but not durable. A crash would undo it, so
-    /// recovery would still need the replaced entries, which are no longer in `locations`.
+    /// recovery would still need the replaced entries, which are no longer in `slots`.
     /// `durable_seq` is the sequence number of the last durable submission.
     pub fn has_pending_overwrite(&self, durable_seq: u64) -> bool {
         self.pending_bases > 0 || self.last_overwrite_seq > durable_seq
@@ -228,10 +252,8 @@ impl GroupLog {
     /// Returns the index and location of each *live* entry: one that is durable and not released.
     fn live_entries(&self) -> impl Iterator<Item = (u64, Location)> {
         let released_count = self.released_index.saturating_sub(self.compacted_index);
-        let locations = self.locations.iter().skip(released_count as usize).copied();
-        (self.compacted_index + released_count + 1..)
-            .zip(locations)
-            .take_while(|(_, location)| location.segment != 0)
+        let slots = self.slots.iter().skip(released_count as usize);
+        (self.compacted_index + released_count + 1..).zip(slots.map_while(|slot| slot.location()))
     }
 
     pub fn live_bytes(&self) -> u64 {
@@ -241,17 +263,17 @@ impl GroupLog {
     }
 
     /// Returns the live entries that are stored in `segment`.
-    pub fn live_entries_in(&self, segment: u32) -> impl Iterator<Item = (u64, Location)> {
+    pub fn live_entries_in(&self, segment: u64) -> impl Iterator<Item = (u64, Location)> {
         self.live_entries()
-            .filter(move |(_, location)| location.segment == segment)
+            .filter(move |(_, location)| location.segment() == segment)
     }
 
-    /// Updates the location of a rewritten entry, unless the entry has since been overwritten.
-    pub fn relocate(&mut self, index: u64, from: Location, to: Location) {
+    /// Moves an entry to a new location, unless it has been overwritten and so is not at `from`.
+    pub fn relocate(&mut self, index: u64, from: Slot, to: Location) {
         let position = index.checked_sub(self.first_index());
-        let location = position.and_then(|position| self.locations.get_mut(position as usize));
-        if let Some(location) = location.filter(|location| **location == from) {
-            *location = to;
+        let slot = position.and_then(|position| self.slots.get_mut(position as usize));
+        if let Some(slot) = slot.filter(|slot| **slot == from) {
+            *slot = Slot::Durable(to);
         }
     }
 
@@ -263,20 +285,20 @@ impl GroupLog {
         if rewritten.range(missing.clone()).count() as u64 != end - index {
             return false;
         }
-        let (existing_locations, term_runs) = (
-            std::mem::take(&mut self.locations),
+        let (existing_slots, term_runs) = (
+            std::mem::take(&mut self.slots),
             std::mem::take(&mut self.term_runs),
         );
         self.reset_to(index, term);
         for (index, (term, location)) in rewritten.range(missing) {
-            self.push(*index, *term, *location);
+            self.push(*index, *term, Slot::Durable(*location));
         }
         let last_term = self.term_runs.back().map(|(_, term)| *term);
         let continues_run = term_runs
             .front()
             .is_some_and(|(_, term)| last_term == Some(*term));
         // If the old first run continues the new last run, it is skipped, which merges the two.
-        self.locations.extend(existing_locations);
+        self.slots.extend(existing_slots);
         self.term_runs
             .extend(term_runs.into_iter().skip(continues_run.into()));
         true
@@ -289,9 +311,9 @@ impl GroupLog {
         }
         self.compacted_term = self.term_at(index).expect("the compacted entry must exist");
         let dropped = (index - self.compacted_index) as usize;
-        let disk_only_count = self.locations.len() - self.tail.len();
+        let disk_only_count = self.slots.len() - self.tail.len();
         self.tail.drain(..dropped.saturating_sub(disk_only_count));
-        self.locations.drain(..dropped);
+        self.slots.drain(..dropped);
         self.compacted_index = index;
         while self
             .term_runs
@@ -301,7 +323,7 @@ impl GroupLog {
             self.term_runs.pop_front();
         }
         match self.term_runs.front_mut() {
-            Some(run) if !self.locations.is_empty() => run.0 = run.0.max(index + 1),
+            Some(run) if !self.slots.is_empty() => run.0 = run.0.max(index + 1),
             _ => self.term_runs.clear(),
         }
     }
@@ -338,7 +360,7 @@ impl GroupLog {
 
     /// Discards all entries and makes the log start after (`index`, `term`).
     pub fn reset_to(&mut self, index: u64, term: u64) {
-        self.locations.clear();
+        self.slots.clear();
         self.term_runs.clear();
         self.tail.clear();
         (self.compacted_index, self.compacted_term) = (index, term);
@@ -371,10 +393,7 @@ impl GroupLog {
         let mut index = from;
         let skipped = (from - self.tail_first_index()) as usize;
         for entry in self.tail.iter().skip(skipped) {
-            let length = self
-                .location(index)
-                .expect("a record in the tail must have a location")
-                .length as usize;
+            let length = self.slot(index).expect("the entry is retained").length() as usize;
             if index > to || (index > from && bytes + length > bytes_max) {
                 break;
             }
@@ -417,9 +436,8 @@ impl GroupLog {
     }
 
     /// Returns the group's index range, including entries that are not durable yet.
-    pub fn status(&self, group_id: u32) -> GroupStatus {
+    pub fn status(&self) -> GroupStatus {
         GroupStatus {
-            group: group_id,
             first_index: self.first_index(),
             last_index: self.last_index(),
         }
@@ -447,11 +465,7 @@ impl GroupLog {
             // (first index, term) for each run of entries with the same term.
             term_runs: self.term_runs.iter().copied().collect(),
             // The size of each entry in bytes.
-            sizes: self
-                .locations
-                .iter()
-                .map(|location| location.length)
-                .collect(),
+            sizes: self.slots.iter().map(|slot| slot.length()).collect(),
             last_time: self.persisted.last_time,
             next_revision: self.persisted.next_revision,
             conf: self

@@ -22,8 +22,11 @@
 //! The frame's checksum is verified before its items are decoded, so a malformed item indicates a
 //! newer format or a bug.
 
-use super::layout::{COUNTER_MAX, get_u32, get_u64, put_u32, put_u64};
+use std::num::NonZeroU64;
+
+use super::layout::COUNTER_MAX;
 use super::types::{Base, HardState};
+use crate::bytes::{put_u32, put_u64, u32_at, u64_at};
 
 const HARD_STATE: u8 = 1;
 const CONF: u8 = 2;
@@ -93,16 +96,21 @@ pub enum Item<'a> {
 }
 
 impl Item<'_> {
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        let (kind, group, length) = match self {
+    /// Returns the fields with which every item starts, its kind and its group, and its length.
+    fn prefix_and_length(&self) -> (u8, u32, usize) {
+        match self {
             Item::HardState { group, .. } => (HARD_STATE, *group, HARD_STATE_BYTES),
             Item::Conf { group, conf, .. } => (CONF, *group, conf_bytes(conf.len())),
             Item::Group { group, .. } => (GROUP, *group, GROUP_BYTES),
             Item::OldestSegment { .. } => (OLDEST_SEGMENT, 0, OLDEST_SEGMENT_BYTES),
             Item::Base { group, .. } => (BASE, *group, BASE_BYTES),
             Item::RemoveGroup { group } => (REMOVE_GROUP, *group, REMOVE_GROUP_BYTES),
-        };
+        }
+    }
+
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, group, length) = self.prefix_and_length();
+        let start = out.len();
         out.resize(start + length, 0);
         let bytes = &mut out[start..];
         bytes[0] = kind;
@@ -130,85 +138,68 @@ impl Item<'_> {
                 keeps_entries,
                 ..
             } => {
-                put_u64(bytes, 8, base.index);
-                put_u64(bytes, 16, base.term);
-                put_u64(bytes, 24, base.time);
-                put_u64(bytes, 32, base.next_revision);
+                bytes[8..40].copy_from_slice(&base.encode());
                 put_u32(bytes, 40, u32::from(*keeps_entries));
             }
         }
     }
 
-    /// Decodes the item at the start of `bytes`. Returns the item and its length.
-    fn decode(bytes: &[u8]) -> Option<(Item<'_>, usize)> {
+    /// Decodes the item at the start of `bytes`.
+    fn decode(bytes: &[u8]) -> Option<Item<'_>> {
         // The smallest item has 16 bytes.
-        let header = bytes.get(..16)?;
-        let group = get_u32(header, 4);
-        match header[0] {
-            HARD_STATE => {
-                let bytes = bytes.get(..HARD_STATE_BYTES)?;
-                Some((
-                    Item::HardState {
-                        group,
-                        state: get_hard_state(bytes),
-                    },
-                    bytes.len(),
-                ))
-            }
-            CONF => {
-                let length = get_u32(bytes.get(..24)?, 16) as usize;
-                let conf = bytes.get(24..24 + length)?;
-                Some((
-                    Item::Conf {
-                        group,
-                        index: get_u64(header, 8),
-                        conf,
-                    },
-                    conf_bytes(length),
-                ))
-            }
+        let group = u32_at(bytes.get(..16)?, 4);
+        Some(match bytes[0] {
+            HARD_STATE => Item::HardState {
+                group,
+                state: get_hard_state(bytes.get(..HARD_STATE_BYTES)?),
+            },
+            CONF => Item::Conf {
+                group,
+                index: u64_at(bytes, 8),
+                conf: bytes.get(24..)?.get(..u32_at(bytes, 16) as usize)?,
+            },
             GROUP => {
                 let bytes = bytes.get(..GROUP_BYTES)?;
                 let item = CheckpointedGroup {
                     hard_state: get_hard_state(bytes),
-                    compacted_index: get_u64(bytes, 32),
-                    compacted_term: get_u64(bytes, 40),
-                    last_index: get_u64(bytes, 48),
-                    last_term: get_u64(bytes, 56),
-                    last_time: get_u64(bytes, 64),
-                    next_revision: get_u64(bytes, 72),
+                    compacted_index: index_at(bytes, 32)?,
+                    compacted_term: u64_at(bytes, 40),
+                    last_index: index_at(bytes, 48)?,
+                    last_term: u64_at(bytes, 56),
+                    last_time: u64_at(bytes, 64),
+                    next_revision: u64_at(bytes, 72),
                 };
-                // Larger indexes could overflow when they are incremented.
-                let is_valid = item.compacted_index.max(item.last_index) <= COUNTER_MAX;
-                is_valid.then_some((Item::Group { group, item }, bytes.len()))
+                Item::Group { group, item }
             }
-            OLDEST_SEGMENT => Some((
-                Item::OldestSegment {
-                    segment: get_u64(header, 8),
-                },
-                OLDEST_SEGMENT_BYTES,
-            )),
-            REMOVE_GROUP => Some((Item::RemoveGroup { group }, REMOVE_GROUP_BYTES)),
-            BASE => {
-                let bytes = bytes.get(..BASE_BYTES)?;
-                let base = Base {
-                    index: get_u64(bytes, 8),
-                    term: get_u64(bytes, 16),
-                    time: get_u64(bytes, 24),
-                    next_revision: get_u64(bytes, 32),
-                };
-                let keeps_entries = get_u32(bytes, 40) != 0;
-                (base.index <= COUNTER_MAX).then_some((
-                    Item::Base {
-                        group,
-                        base,
-                        keeps_entries,
-                    },
-                    bytes.len(),
-                ))
-            }
-            _ => None,
-        }
+            OLDEST_SEGMENT => Item::OldestSegment {
+                segment: u64_at(bytes, 8),
+            },
+            REMOVE_GROUP => Item::RemoveGroup { group },
+            BASE => Item::Base {
+                group,
+                base: Base::decode(&bytes.get(..BASE_BYTES)?[8..])?,
+                keeps_entries: u32_at(bytes, 40) != 0,
+            },
+            _ => return None,
+        })
+    }
+}
+
+impl Base {
+    /// Encodes `| index | term | time | next revision |`.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [self.index, self.term, self.time, self.next_revision]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Base> {
+        Some(Base {
+            index: index_at(bytes, 0)?,
+            term: u64_at(bytes, 8),
+            time: u64_at(bytes, 16),
+            next_revision: u64_at(bytes, 24),
+        })
     }
 }
 
@@ -218,22 +209,28 @@ pub fn items(mut bytes: &[u8]) -> impl Iterator<Item = Option<Item<'_>>> {
         if bytes.is_empty() {
             return None;
         }
-        let decoded = Item::decode(bytes).filter(|(_, length)| *length <= bytes.len());
-        bytes = decoded.map_or(&[], |(_, length)| &bytes[length..]);
-        Some(decoded.map(|(item, _)| item))
+        let item = Item::decode(bytes);
+        let rest = item.and_then(|item| bytes.get(item.prefix_and_length().2..));
+        bytes = rest.unwrap_or_default();
+        Some(rest.and(item))
     })
+}
+
+/// Rejects an index that could overflow when it is incremented.
+fn index_at(bytes: &[u8], offset: usize) -> Option<u64> {
+    Some(u64_at(bytes, offset)).filter(|index| *index <= COUNTER_MAX)
 }
 
 fn put_hard_state(bytes: &mut [u8], state: &HardState) {
     put_u64(bytes, 8, state.term);
     put_u64(bytes, 16, state.commit);
-    put_u64(bytes, 24, state.vote);
+    put_u64(bytes, 24, state.vote.map_or(0, NonZeroU64::get));
 }
 
 fn get_hard_state(bytes: &[u8]) -> HardState {
     HardState {
-        term: get_u64(bytes, 8),
-        commit: get_u64(bytes, 16),
-        vote: get_u64(bytes, 24),
+        term: u64_at(bytes, 8),
+        commit: u64_at(bytes, 16),
+        vote: NonZeroU64::new(u64_at(bytes, 24)),
     }
 }

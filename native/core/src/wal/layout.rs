@@ -11,14 +11,13 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::bytes::{nonzero, put_u32, put_u64, u32_at, u64_at};
 use crate::record;
 
-/// Stored in every segment header and frame header. Increment it for any format change, so that an
-/// older eraft rejects the newest segment. Otherwise it could mistake unknown data for an
-/// incomplete last write, and discard it.
-pub const FORMAT_VERSION: u32 = 4;
-/// The oldest readable format. Later formats only add to it.
-const FORMAT_VERSION_OLDEST: u32 = 1;
+/// The version of all files of the WAL, including the payloads of their records. Increment it for
+/// any format change, so that another version of eraft rejects the newest segment. Otherwise it
+/// could mistake unknown data for an incomplete last write, and discard it.
+pub const FORMAT_VERSION: u32 = 5;
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 pub const FRAME_HEADER_BYTES: usize = 80;
 pub const FRAME_TRAILER_BYTES: usize = 8;
@@ -80,16 +79,16 @@ impl SegmentHeader {
         let bytes = bytes
             .get(..SEGMENT_HEADER_BYTES)
             .ok_or(SegmentHeaderError::Corrupted)?;
-        if get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) || get_u32(bytes, 4) != SEGMENT_MAGIC {
+        if u32_at(bytes, 0) != crc32c::crc32c(&bytes[4..]) || u32_at(bytes, 4) != SEGMENT_MAGIC {
             return Err(SegmentHeaderError::Corrupted);
         }
-        match get_u32(bytes, 8) {
-            FORMAT_VERSION_OLDEST..=FORMAT_VERSION => Ok(Self {
-                segment: get_u64(bytes, 16),
-                salt: get_u64(bytes, 24),
-                segment_bytes: get_u64(bytes, 32),
-                first_sequence: get_u64(bytes, 40),
-                previous_checksum: get_u32(bytes, 48),
+        match u32_at(bytes, 8) {
+            FORMAT_VERSION => Ok(Self {
+                segment: u64_at(bytes, 16),
+                salt: u64_at(bytes, 24),
+                segment_bytes: u64_at(bytes, 32),
+                first_sequence: u64_at(bytes, 40),
+                previous_checksum: u32_at(bytes, 48),
             }),
             found => Err(SegmentHeaderError::UnsupportedFormat(found)),
         }
@@ -114,7 +113,15 @@ pub enum FrameKind {
     Rewrite = 5,
 }
 
-/// The first bytes of a frame. A frame is the unit that the WAL writes and syncs.
+/// The lowest and the highest index of a frame's records, which all belong to `group`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IndexRange {
+    pub group: u32,
+    pub first: u64,
+    pub last: u64,
+}
+
+/// The first bytes of a frame.
 ///
 /// ```text
 /// 0        4       8      16        24         32       40            48           56      60       64
@@ -125,8 +132,7 @@ pub enum FrameKind {
 /// - `crc32c` covers bytes 4 to 80, so the length can be trusted before the body is read.
 /// - `synced`: all frames up to this sequence number were durable before this frame was written. It
 ///   always equals `sequence - 1`.
-/// - `first index`, `last index` and `group` describe the records. They are zero if the frame has
-///   no records, or has records of several groups.
+/// - `first index`, `last index` and `group` are the `IndexRange`, or zeros if there is none.
 /// - `length` is the size of the body (items and records), and `items` is the size of the items.
 /// - `previous` is the commit checksum of the previous frame.
 /// - `commit` is this frame's commit checksum; see `commit_checksum`.
@@ -136,9 +142,8 @@ pub struct FrameHeader {
     pub segment: u64,
     pub sequence: u64,
     pub synced_sequence: u64,
-    pub first_index: u64,
-    pub last_index: u64,
-    pub group: u32,
+    /// Present in a `Batch` frame whose records all belong to one group.
+    pub index_range: Option<IndexRange>,
     pub body_bytes: u32,
     pub items_bytes: u32,
     pub previous_checksum: u32,
@@ -153,9 +158,10 @@ impl FrameHeader {
         put_u64(&mut bytes, 16, self.segment);
         put_u64(&mut bytes, 24, self.sequence);
         put_u64(&mut bytes, 32, self.synced_sequence);
-        put_u64(&mut bytes, 40, self.first_index);
-        put_u64(&mut bytes, 48, self.last_index);
-        put_u32(&mut bytes, 56, self.group);
+        let index_range = self.index_range.unwrap_or_default();
+        put_u64(&mut bytes, 40, index_range.first);
+        put_u64(&mut bytes, 48, index_range.last);
+        put_u32(&mut bytes, 56, index_range.group);
         put_u32(&mut bytes, 60, self.body_bytes);
         put_u32(&mut bytes, 64, self.items_bytes);
         put_u32(&mut bytes, 68, self.previous_checksum);
@@ -169,20 +175,22 @@ impl FrameHeader {
     /// Returns `None` if `bytes` does not start with a valid frame header.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.get(..FRAME_HEADER_BYTES)?;
-        if get_u32(bytes, 4) != FRAME_MAGIC || get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) {
+        if u32_at(bytes, 4) != FRAME_MAGIC || u32_at(bytes, 0) != crc32c::crc32c(&bytes[4..]) {
             return None;
         }
         let header = Self {
-            salt: get_u64(bytes, 8),
-            segment: get_u64(bytes, 16),
-            sequence: get_u64(bytes, 24),
-            synced_sequence: get_u64(bytes, 32),
-            first_index: get_u64(bytes, 40),
-            last_index: get_u64(bytes, 48),
-            group: get_u32(bytes, 56),
-            body_bytes: get_u32(bytes, 60),
-            items_bytes: get_u32(bytes, 64),
-            previous_checksum: get_u32(bytes, 68),
+            salt: u64_at(bytes, 8),
+            segment: u64_at(bytes, 16),
+            sequence: u64_at(bytes, 24),
+            synced_sequence: u64_at(bytes, 32),
+            index_range: nonzero(u64_at(bytes, 40)).map(|first| IndexRange {
+                group: u32_at(bytes, 56),
+                first,
+                last: u64_at(bytes, 48),
+            }),
+            body_bytes: u32_at(bytes, 60),
+            items_bytes: u32_at(bytes, 64),
+            previous_checksum: u32_at(bytes, 68),
             kind: match bytes[72] {
                 1 => FrameKind::Batch,
                 2 => FrameKind::Checkpoint,
@@ -195,8 +203,7 @@ impl FrameHeader {
         let is_valid = header.items_bytes <= header.body_bytes
             && header.body_bytes.is_multiple_of(8)
             && header.sequence.max(header.synced_sequence) <= COUNTER_MAX;
-        let supported_versions = FORMAT_VERSION_OLDEST..=FORMAT_VERSION;
-        (is_valid && supported_versions.contains(&u32::from(bytes[73]))).then_some(header)
+        (is_valid && u32::from(bytes[73]) == FORMAT_VERSION).then_some(header)
     }
 
     /// Returns the total size of the header, body and trailer.
@@ -249,28 +256,12 @@ pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Verifie
         Some(record.ok()?.checksum())
     });
     let checksum = commit_checksum(header_bytes, items, checksums);
-    is_valid &= get_u32(trailer, 0) == checksum && get_u32(trailer, 4) == END_MAGIC;
+    is_valid &= u32_at(trailer, 0) == checksum && u32_at(trailer, 4) == END_MAGIC;
     is_valid.then_some(VerifiedFrame {
         checksum,
         items,
         records,
     })
-}
-
-pub(super) fn put_u32(bytes: &mut [u8], offset: usize, value: u32) {
-    bytes[offset..offset + 4].copy_from_slice(&value.to_le_bytes());
-}
-
-pub(super) fn put_u64(bytes: &mut [u8], offset: usize, value: u64) {
-    bytes[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
-}
-
-pub fn get_u32(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
-}
-
-pub(super) fn get_u64(bytes: &[u8], offset: usize) -> u64 {
-    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }
 
 /// `<number>.log`: a segment.

@@ -65,7 +65,7 @@ pub use frame_locations::{FrameLocation, durable_frames};
 pub use inspect::{LogSummary, inspect_log};
 pub use types::{
     Base, Batch, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState,
-    SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus,
+    SYNC_BUCKET_MICROS, Vote, WalOptions, WalProgress, WalStatus,
 };
 
 use crate::panics::catch_panic;
@@ -107,14 +107,7 @@ impl Wal {
     ) -> Result<(Self, Vec<GroupState>), WalError> {
         let (shared, writer, preallocator, repair_file) =
             open::open(fs.clone(), dir, options.clone(), notify)?;
-        let groups = {
-            let state = shared.state.lock();
-            state
-                .groups
-                .iter()
-                .map(|(group_id, group)| group.recovered_state(*group_id))
-                .collect()
-        };
+        let groups = shared.state.lock().recovered_groups();
         let wal = Self {
             fs,
             dir: dir.into(),
@@ -368,13 +361,10 @@ impl Wal {
     /// Returns the range of a group's readable entries, or `None` if the group does not exist.
     pub fn group(&self, group: u32) -> Option<GroupStatus> {
         let state = self.shared.state.lock();
-        state
-            .groups
-            .get(&group)
-            .map(|group_log| group_log.status(group))
+        state.groups.get(&group).map(|group_log| group_log.status())
     }
 
-    /// Returns sizes, index ranges and fsync statistics.
+    /// Returns sizes and fsync statistics.
     pub fn status(&self) -> WalStatus {
         self.shared.status()
     }
@@ -439,4 +429,5 @@ pub mod internals {
     pub use super::salvage::SalvageScan;
     pub use super::scan::FrameScanner;
     pub use super::submit::parse as parse_submission;
+    pub use crate::bytes::u32_at;
 }

@@ -372,12 +372,8 @@ impl Preallocator {
 }
 
 fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), WalError> {
-    match fs.remove(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(WalError::io("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
+    sys::unless_missing(fs.remove(path)).map_err(WalError::io("remove", path))?;
+    Ok(())
 }
 
 impl PartialSpare {

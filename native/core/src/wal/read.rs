@@ -78,18 +78,18 @@ fn locate(
     let mut runs: Vec<ReadRun> = Vec::new();
     let mut total_bytes = 0;
     for index in from..=to.min(group.last_index()) {
-        let location = group.location(index).expect("the index is within the log");
-        if index > from && total_bytes + location.length as usize > bytes_max {
+        let slot = group.slot(index).expect("the index is within the log");
+        if index > from && total_bytes + slot.length() as usize > bytes_max {
             break;
         }
-        // Segment zero means that this record and all later ones are not durable yet.
-        if location.segment == 0 {
+        // If this record is not durable yet, neither are the later ones.
+        let Some(location) = slot.location() else {
             let tail = group.chunks(index, to, bytes_max.saturating_sub(total_bytes));
             let (chunks, _) = tail.expect("a record that is not durable must be in memory");
             return Ok((runs, chunks));
-        }
+        };
         total_bytes += location.length as usize;
-        let segment = &state.segments[&u64::from(location.segment)].segment;
+        let segment = &state.segments[&location.segment()].segment;
         add_to_runs(&mut runs, segment, index, location);
     }
     Ok((runs, Vec::new()))

@@ -74,13 +74,7 @@ pub fn enqueue(
 
 /// Validates the base. Returns true if the entries after it are kept.
 fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError> {
-    let reject = |reason| {
-        Err(WalError::InvalidBatch {
-            group: group_id,
-            index: base.index,
-            reason,
-        })
-    };
+    let reject = |reason| Err(WalError::invalid_at(group_id, base.index, reason));
     if base.index == 0 {
         return reject("the base index must be at least 1");
     }

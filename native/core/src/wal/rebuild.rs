@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::WalError;
-use super::group::{GroupLog, Location, RewrittenEntries};
+use super::group::{GroupLog, Location, RewrittenEntries, Slot};
 use super::items::{self, CheckpointedGroup, Item, items};
 use super::layout::{FrameHeader, FrameKind, SegmentHeader};
 use super::repair_state::{GroupRepairState, RepairState};
@@ -144,11 +144,11 @@ impl Replayer {
         for view in record::records_without_checksum_check(frame.records) {
             let view = view.map_err(|_| malformed(self))?;
             let header = view.header();
-            let location = Location {
-                segment: self.segment_number as u32,
-                offset: record_offset,
-                length: view.bytes().len() as u32,
-            };
+            let location = Location::new(
+                self.segment_number,
+                record_offset,
+                view.bytes().len() as u32,
+            );
             if frame.header.kind == FrameKind::Rewrite {
                 if !self.apply_rewritten(&header, location, view.payload()) {
                     return Err(malformed(self));
@@ -234,7 +234,7 @@ impl Replayer {
                 rewritten.split_off(&header.index);
             }
         }
-        group.push(header.index, header.term, location);
+        group.push(header.index, header.term, Slot::Durable(location));
         let persisted = &mut group.persisted;
         (persisted.last_index, persisted.last_term) = (header.index, header.term);
         (persisted.last_time, persisted.next_revision) = (header.time, header.next_revision());
@@ -251,7 +251,7 @@ impl Replayer {
     ) -> bool {
         let group = self.groups.entry(header.group).or_default();
         if header.index > group.compacted_index {
-            let existing = group.location(header.index);
+            let existing = group.slot(header.index);
             let Some(existing) =
                 existing.filter(|_| group.term_at(header.index) == Some(header.term))
             else {
@@ -434,17 +434,13 @@ impl Replayer {
         else {
             return error;
         };
-        // A header has a nonzero `first_index` only if its frame holds records of exactly one
-        // group.
-        if let Some(header) = header.filter(|header| header.first_index > 0) {
-            *group = Some(header.group);
-            *first_index = header.first_index;
-            *last_index = Some(header.last_index);
-        } else if let Some(later_header) =
-            later_header.filter(|later_header| later_header.first_index > *first_index)
-            && *group == Some(later_header.group)
+        if let Some(lost) = header.and_then(|header| header.index_range) {
+            (*group, *first_index, *last_index) = (Some(lost.group), lost.first, Some(lost.last));
+        } else if let Some(later) = later_header.and_then(|header| header.index_range)
+            && later.first > *first_index
+            && *group == Some(later.group)
         {
-            *last_index = Some(later_header.first_index - 1);
+            *last_index = Some(later.first - 1);
         }
         error
     }

@@ -58,12 +58,14 @@ struct SegmentFile {
 
 /// Recovers from the given segments, which must be in ascending order. `repair_state` describes an
 /// earlier corruption (see `repair.rs`). While the newest segment is still the one in which the
-/// valid frames end, only those frames (`repair_state.intact`) are read.
+/// valid frames end, only those frames (`repair_state.intact`) are read. With `OpenMode::Read`, nothing
+/// is written or synced, so the result may not survive a power loss.
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
     segment_numbers: &[u64],
     repair_state: Option<&RepairState>,
+    mode: OpenMode,
 ) -> Result<Recovered, WalError> {
     let mut replayer = Replayer::default();
     // Without segments, the WAL is new, or a repair has moved all of its files away. See the end of
@@ -87,19 +89,23 @@ pub fn recover(
             position,
         });
     };
-    let newest = open_segment(fs, dir, last_segment, &replayer)?;
-    // The process may have died before the newest segment's rename was durable.
-    fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
+    let newest = open_segment(fs, dir, last_segment, mode, &replayer)?;
+    let is_writable = matches!(mode, OpenMode::Write);
+    if is_writable {
+        // The process may have died before the newest segment's rename was durable.
+        fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
+    }
     let repair_state =
-        repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
+        repair_state.filter(|state| state.last_intact_segment() == Some(last_segment));
+    let intact = repair_state.and_then(|repair_state| repair_state.intact);
     let mut newest_contents = read_segment(&newest)?;
-    let oldest = match repair_state {
-        Some(repair_state) => repair_state.intact.first_segment,
+    let oldest = match intact {
+        Some(intact) => intact.first_segment,
         None => oldest_needed_segment(&newest, &newest_contents, &replayer)?,
     };
     let mut segment_files = Vec::new();
     for number in oldest..last_segment {
-        segment_files.push(open_segment(fs, dir, number, &replayer)?);
+        segment_files.push(open_segment(fs, dir, number, mode, &replayer)?);
     }
     segment_files.push(newest);
     let mut segments = BTreeMap::new();
@@ -114,21 +120,18 @@ pub fn recover(
             None => std::mem::take(&mut newest_contents),
         };
         replayer.begin_segment(segment_file.number, &segment_file.path);
-        let scan_end = match (next_header, repair_state) {
+        let scan_end = match (next_header, intact) {
             (Some(next_header), _) => ScanEnd::BeforeSequence(next_header.first_sequence),
-            (None, Some(repair_state)) => {
-                ScanEnd::BeforeSequence(repair_state.intact.next_sequence)
-            }
+            (None, Some(intact)) => ScanEnd::BeforeSequence(intact.next_sequence),
             (None, None) => ScanEnd::LastFrame,
         };
         let scanner = read_frames(segment_file, &bytes, scan_end, &mut replayer)?;
         if next_header.is_none() {
             end_position = Some((scanner.offset, scanner.sequence, scanner.previous_checksum));
-            resync_last_frame(
-                segment_file,
-                &bytes,
-                scanner.last_frame_offset..scanner.offset,
-            )?;
+            if is_writable {
+                let last_frame = scanner.last_frame_offset..scanner.offset;
+                resync_last_frame(segment_file, &bytes, last_frame)?;
+            }
         }
         let segment = Arc::new(Segment {
             number: segment_file.number,
@@ -211,20 +214,17 @@ fn open_segment(
     fs: &dyn FileSystem,
     dir: &Path,
     number: u64,
+    mode: OpenMode,
     replayer: &Replayer,
 ) -> Result<SegmentFile, WalError> {
     let path = segment_path(dir, number);
-    let file = match fs.open(&path, OpenMode::Write) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(replayer.corruption_error(&path, 0, "the segment is missing"));
-        }
-        Err(error) => return Err(WalError::io("open", &path)(error)),
-    };
+    let file = sys::unless_missing(fs.open(&path, mode)).map_err(WalError::io("open", &path))?;
+    let file = file.ok_or_else(|| replayer.corruption_error(&path, 0, "the segment is missing"))?;
     let bytes = file.len().map_err(WalError::io("measure", &path))?;
     let mut header = [0; SEGMENT_HEADER_BYTES];
+    let corrupted = |offset, reason| Err(replayer.corruption_error(&path, offset, reason));
     if bytes < header.len() as u64 {
-        return Err(replayer.corruption_error(&path, bytes, "the segment is truncated"));
+        return corrupted(bytes, "the segment is truncated");
     }
     sys::read_exact_at(&*file, 0, &mut header).map_err(WalError::io("read", &path))?;
     match SegmentHeader::decode(&header) {
@@ -235,18 +235,11 @@ fn open_segment(
             bytes,
             header,
         }),
-        Ok(_) => Err(replayer.corruption_error(
-            &path,
-            0,
-            "the segment's number does not match its file name",
-        )),
-        Err(SegmentHeaderError::Corrupted) => {
-            Err(replayer.corruption_error(&path, 0, "the segment header is invalid"))
+        Ok(_) => corrupted(0, "the segment's number does not match its file name"),
+        Err(SegmentHeaderError::Corrupted) => corrupted(0, "the segment header is invalid"),
+        Err(SegmentHeaderError::UnsupportedFormat(found)) => {
+            Err(WalError::UnsupportedFormat { file: path, found })
         }
-        Err(SegmentHeaderError::UnsupportedFormat(version)) => Err(WalError::UnsupportedFormat {
-            file: path,
-            found: version,
-        }),
     }
 }
 
@@ -264,12 +257,9 @@ fn oldest_needed_segment(
     bytes: &[u8],
     replayer: &Replayer,
 ) -> Result<u64, WalError> {
+    let corrupted = |offset, reason| Err(replayer.corruption_error(&newest.path, offset, reason));
     if newest.bytes != newest.header.segment_bytes {
-        return Err(replayer.corruption_error(
-            &newest.path,
-            newest.bytes,
-            "the segment is truncated",
-        ));
+        return corrupted(newest.bytes, "the segment is truncated");
     }
     let mut scanner = FrameScanner::new(bytes, newest.header);
     let mut oldest = None;
@@ -283,14 +273,10 @@ fn oldest_needed_segment(
     }
     match oldest {
         Some(oldest) if oldest <= newest.number => Ok(oldest),
-        _ => {
-            let offset = SEGMENT_HEADER_BYTES as u64;
-            Err(replayer.corruption_error(
-                &newest.path,
-                offset,
-                "the segment's first checkpoint is invalid",
-            ))
-        }
+        _ => corrupted(
+            SEGMENT_HEADER_BYTES as u64,
+            "the segment's first checkpoint is invalid",
+        ),
     }
 }
 

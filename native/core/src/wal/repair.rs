@@ -120,33 +120,27 @@ pub fn plan(
     let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
     // Scan only the bytes after the intact range. This tells, for each group, whether the readable
     // frames account for every vote and entry that it may have acknowledged (`is_exact`).
-    let mut damaged_scan = SalvageScan::new(intact.next_sequence, salts);
-    for segment in segments
+    let last_intact = intact.map(|intact| intact.last_segment);
+    let next_sequence = intact.map_or(0, |intact| intact.next_sequence);
+    let affected = segments
         .iter()
-        .filter(|segment| segment.number >= intact.last_segment)
-    {
-        let offset = match segment.number == intact.last_segment {
-            true => intact.end_offset as usize,
-            false => 0,
-        };
+        .filter(|segment| Some(segment.number) >= last_intact);
+    let mut damaged_scan = SalvageScan::new(next_sequence, salts);
+    for segment in affected.clone() {
+        let intact_part = intact.filter(|intact| intact.last_segment == segment.number);
+        let offset = intact_part.map_or(0, |intact| intact.end_offset as usize);
         damaged_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
     }
     let newest = segments.last();
     let is_newest_complete = newest.is_some_and(SegmentInfo::has_full_length);
-    let reaches_newest_segment = newest.is_some_and(|newest| newest.number == intact.last_segment);
-    if reaches_newest_segment
-        && is_newest_complete
-        && !damaged_scan.found_data_from(intact.next_sequence)
+    let reaches_newest_segment = newest.is_some_and(|newest| Some(newest.number) == last_intact);
+    if reaches_newest_segment && is_newest_complete && !damaged_scan.found_data_from(next_sequence)
     {
         // The intact range is the whole WAL, so recovery failed because the contents of valid
         // frames are inconsistent. Repair cannot fix that.
         return Err(error.clone());
     }
-    damaged_scan.finish(intact.next_sequence, is_newest_complete);
-    let quarantined = segment_numbers
-        .iter()
-        .copied()
-        .filter(|number| *number >= intact.last_segment);
+    damaged_scan.finish(next_sequence, is_newest_complete);
     let previous = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
     let listed_groups = previous
         .iter()
@@ -172,28 +166,27 @@ pub fn plan(
         stage: Stage::Planned,
         id: repair_id,
         intact,
-        quarantined: quarantined.collect(),
+        quarantined: affected.map(|segment| segment.number).collect(),
         groups: groups.into_iter().map(group_repair_state).collect(),
     })
 }
 
-/// Returns the longest unbroken chain of valid frames that starts in `first_segment`.
+/// Returns the longest unbroken chain of valid frames that starts in `first_segment`, if any.
 fn intact_range(
     fs: &dyn FileSystem,
     segments: &[SegmentInfo],
     first_segment: u64,
-) -> Result<IntactRange, WalError> {
-    let mut intact_range = IntactRange::default();
+) -> Result<Option<IntactRange>, WalError> {
+    let mut intact_range: Option<IntactRange> = None;
     let mut remaining_segments = segments
         .iter()
         .filter(|segment| segment.number >= first_segment);
     let mut expected_number = first_segment;
     while let Some(segment) = remaining_segments.next() {
         let Some(header) = segment.header else { break };
-        // `last_segment` is 0 while the range is still empty.
-        let continues_chain = intact_range.last_segment == 0
-            || (header.first_sequence, header.previous_checksum)
-                == (intact_range.next_sequence, intact_range.last_checksum);
+        let start = (header.first_sequence, header.previous_checksum);
+        let continues_chain =
+            intact_range.is_none_or(|range| start == (range.next_sequence, range.last_checksum));
         if segment.number != expected_number || !continues_chain {
             break;
         }
@@ -216,13 +209,13 @@ fn intact_range(
         if scanner.offset == SEGMENT_HEADER_BYTES {
             break;
         }
-        intact_range = IntactRange {
+        intact_range = Some(IntactRange {
             first_segment,
             last_segment: expected_number,
             end_offset: scanner.offset as u64,
             next_sequence: scanner.sequence,
             last_checksum: scanner.previous_checksum,
-        };
+        });
         if next_header.is_none_or(|next_header| scanner.sequence < next_header.first_sequence) {
             break;
         }
@@ -244,11 +237,10 @@ pub fn quarantine(
     for &segment in &repair_state.quarantined {
         let from = segment_path(dir, segment);
         let to = quarantine_path(dir, segment, repair_state.id);
-        if segment == repair_state.intact.last_segment {
+        if Some(segment) == repair_state.last_intact_segment() {
             copy_durably(fs, &from, &to)?;
-        } else if exists(fs, &from)? {
-            fs.rename(&from, &to)
-                .map_err(WalError::io("rename", &from))?;
+        } else {
+            sys::unless_missing(fs.rename(&from, &to)).map_err(WalError::io("rename", &from))?;
         }
     }
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
@@ -256,20 +248,10 @@ pub fn quarantine(
     repair_state.write(fs, dir)
 }
 
-fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, WalError> {
-    match fs.open(path, OpenMode::Read) {
-        Ok(_) => Ok(true),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(WalError::io("open", path)(error)),
-    }
-}
-
 /// Copies a file and syncs the copy. Replaces any partial copy left by a crash.
 fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
     let bytes = sys::read_file(fs, from).map_err(WalError::io("read", from))?;
-    if exists(fs, to)? {
-        fs.remove(to).map_err(WalError::io("remove", to))?;
-    }
+    sys::unless_missing(fs.remove(to)).map_err(WalError::io("remove", to))?;
     let file = fs
         .open(to, OpenMode::Create)
         .map_err(WalError::io("create", to))?;
@@ -293,7 +275,13 @@ pub fn recover_or_repair(
     if let Some(repair_state) = &mut repair_state {
         quarantine(fs, dir, repair_state)?;
     }
-    let result = match recover(fs, dir, &list_segments()?, repair_state.as_ref()) {
+    let result = match recover(
+        fs,
+        dir,
+        &list_segments()?,
+        repair_state.as_ref(),
+        OpenMode::Write,
+    ) {
         Err(error @ WalError::Corrupted { .. }) if !known_groups.is_empty() => {
             let previous_state = repair_state.as_ref();
             let mut planned = plan(
@@ -307,7 +295,13 @@ pub fn recover_or_repair(
             planned.write(fs, dir)?;
             quarantine(fs, dir, &mut planned)?;
             repair_state = Some(planned);
-            recover(fs, dir, &list_segments()?, repair_state.as_ref())
+            recover(
+                fs,
+                dir,
+                &list_segments()?,
+                repair_state.as_ref(),
+                OpenMode::Write,
+            )
         }
         result => result,
     };
@@ -326,9 +320,7 @@ fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
     for group_state in &repair_state.groups {
         let group = state.groups.entry(group_state.group).or_default();
         let mut raised = group.persisted.hard_state;
-        if (group_state.term, group_state.vote) > (raised.term, raised.vote) {
-            (raised.term, raised.vote) = (group_state.term, group_state.vote);
-        }
+        (raised.term, raised.vote) = group_state.highest_vote().max((raised.term, raised.vote));
         if raised != group.persisted.hard_state {
             group.persisted.hard_state = raised;
             Item::HardState {
@@ -361,13 +353,13 @@ fn salvaged_repair_state(
 ) -> GroupRepairState {
     let salvaged = full_scan.groups.get(&group).copied().unwrap_or_default();
     let unrepaired = previous.filter(|previous| !previous.repaired);
-    let previous_damage = unrepaired.map_or(Damage::default(), |previous| previous.damage.clone());
-    let description = match previous_damage.description.as_str() {
-        "" => error.to_string(),
-        previous_description => format!("{error}; before: {previous_description}"),
+    let previous_damage = unrepaired.map(|previous| &previous.damage);
+    let description = match previous_damage {
+        None => error.to_string(),
+        Some(previous) => format!("{error}; before: {}", previous.description),
     };
-    let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
-    // The higher term wins. Within a term, a vote wins over zero (no vote).
+    let previous_vote = previous.map_or((0, None), GroupRepairState::highest_vote);
+    // The higher term wins. Within a term, a vote wins over none.
     let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
     // The last compacted entry, after which the repaired log starts. The checkpoint has only
     // that entry's index and term. For the time and the next revision, use the highest values
@@ -393,15 +385,15 @@ fn salvaged_repair_state(
         group,
         damage: Damage {
             description,
-            highest_index: previous_damage.highest_index.max(salvaged.last_index),
+            highest_index: previous_damage
+                .map_or(0, |previous| previous.highest_index)
+                .max(salvaged.last_index),
             highest_term: term,
             highest_term_vote: vote,
             // True if the group cannot have acknowledged anything beyond these values.
             is_exact: damaged_scan.is_exact(group)
                 && unrepaired.is_none_or(|previous| previous.damage.is_exact),
         },
-        term,
-        vote,
         base,
         conf: conf.map(|(index, conf)| (*index, conf.clone())),
         repaired: false,

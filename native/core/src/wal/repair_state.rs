@@ -3,32 +3,21 @@
 //! which votes and entries each group may have acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
-//! repaired. A healthy WAL does not have this file. The number before each field is its byte
-//! offset:
-//!
-//! ```text
-//!  0 crc32c u32 of the rest | 4 magic "eDMG" | 8 version u32 2 | 12 stage u32 1 planned, 2 quarantined
-//! 16 id u64 | 24 first segment u64 | 32 last segment u64 (0 if none is intact) | 40 offset u64 | 48 sequence u64
-//! 56 last checksum u32 | 60 group count u32 | 64 quarantined segment count u32 | 68 zero u32
-//! 72 numbers of the quarantined segments, u64 each; then a `GroupRepairState` for each group:
-//!    0 group u32 | 4 damage: is_exact u32, then highest_index, highest_term, highest_term_vote, u64 each
-//!   32 term u64 | 40 vote u64 | 48 base: index, term, time, next revision, u64 each
-//!   80 configuration index u64 | 88 its length u32 | 92 description length u32 | 96 repaired u32 | 100 zero u32
-//!  104 description, padded to 8, then the configuration, padded to 8
-//! ```
+//! repaired. A healthy WAL does not have this file. docs/internals/log-format.md specifies its bytes.
 
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::WalError;
-use super::layout::{get_u32, get_u64, put_u32, put_u64};
-use super::types::{Base, Damage};
+use super::layout::FORMAT_VERSION;
+use super::types::{Base, Damage, Vote};
+use crate::bytes::{nonzero, put_u32, put_u64, u32_at, u64_at};
 use crate::sys::{self, FileSystem};
 
 const MAGIC: u32 = u32::from_le_bytes(*b"eDMG");
-const VERSION: u32 = 2;
 const HEADER_BYTES: usize = 72;
-const GROUP_HEADER_BYTES: usize = 104;
+const GROUP_HEADER_BYTES: usize = 88;
 /// A longer description is truncated.
 const DESCRIPTION_CHARS_MAX: usize = 1024;
 
@@ -46,7 +35,6 @@ pub enum Stage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IntactRange {
     pub first_segment: u64,
-    /// Zero if no segment is intact.
     pub last_segment: u64,
     /// End of the last intact frame, in `last_segment`.
     pub end_offset: u64,
@@ -62,14 +50,10 @@ pub struct GroupRepairState {
     pub group: u32,
     /// The highest index and term found in the WAL, before or after the corruption, and the vote in
     /// that term. `is_exact` is true if the group cannot have acknowledged anything beyond them.
+    /// The recovered term and vote are never lower than these, even after the group is repaired.
     pub damage: Damage,
-    /// The highest term found, and the vote in it. The recovered hard state is never lower. Unlike
-    /// the same values in `damage`, these still apply after this group is repaired.
-    pub term: u64,
-    pub vote: u64,
     /// The last compacted entry: its index, term and log time (the replicated clock for key
-    /// expiry), and the next key revision after it. The recovered log must not start before it. All
-    /// zeros if the log was never compacted.
+    /// expiry), and the next key revision after it. The recovered log must not start before it.
     pub base: Base,
     /// The index and bytes of a Raft configuration, used if the intact range has none for the
     /// group.
@@ -83,7 +67,8 @@ pub struct RepairState {
     pub stage: Stage,
     /// Identifies this repair in the names of quarantined files.
     pub id: u64,
-    pub intact: IntactRange,
+    /// `None` if no segment is intact.
+    pub intact: Option<IntactRange>,
     /// Numbers of the segments to quarantine. The last segment of the intact range is copied,
     /// because its intact part stays in use. All later segments are renamed.
     pub quarantined: Vec<u64>,
@@ -101,26 +86,23 @@ pub fn quarantine_path(dir: &Path, segment: u64, id: u64) -> PathBuf {
 }
 
 impl RepairState {
+    pub fn last_intact_segment(&self) -> Option<u64> {
+        self.intact.map(|intact| intact.last_segment)
+    }
+
     /// Reads the repair state of the WAL in `dir`. Returns `None` if there is none.
     pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Option<Self>, WalError> {
         let path = repair_state_path(dir);
-        let bytes = match sys::read_file(fs, &path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(WalError::io("read", &path)(error)),
+        let bytes = sys::unless_missing(sys::read_file(fs, &path));
+        let Some(bytes) = bytes.map_err(WalError::io("read", &path))? else {
+            return Ok(None);
         };
-        let version = bytes.get(8..12).map(|_| get_u32(&bytes, 8));
-        match Self::decode(&bytes) {
-            Some(repair_state) => Ok(Some(repair_state)),
-            None if version
-                .is_some_and(|version| version > VERSION && has_valid_checksum(&bytes)) =>
-            {
-                Err(WalError::UnsupportedFormat {
-                    file: path,
-                    found: version.unwrap_or_default(),
-                })
+        match (Self::decode(&bytes), verified_version(&bytes)) {
+            (Some(repair_state), _) => Ok(Some(repair_state)),
+            (None, Some(found)) if found != FORMAT_VERSION => {
+                Err(WalError::UnsupportedFormat { file: path, found })
             }
-            None => Err(WalError::Corrupted {
+            (None, _) => Err(WalError::Corrupted {
                 file: path,
                 offset: 0,
                 group: None,
@@ -147,28 +129,15 @@ impl RepairState {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_BYTES];
         put_u32(&mut bytes, 4, MAGIC);
-        put_u32(&mut bytes, 8, VERSION);
+        put_u32(&mut bytes, 8, FORMAT_VERSION);
         put_u32(&mut bytes, 12, self.stage as u32);
-        let IntactRange {
-            first_segment,
-            last_segment,
-            end_offset,
-            next_sequence,
-            last_checksum,
-        } = self.intact;
-        for (position, value) in [
-            self.id,
-            first_segment,
-            last_segment,
-            end_offset,
-            next_sequence,
-        ]
-        .iter()
-        .enumerate()
-        {
-            put_u64(&mut bytes, 16 + 8 * position, *value);
-        }
-        put_u32(&mut bytes, 56, last_checksum);
+        put_u64(&mut bytes, 16, self.id);
+        let intact = self.intact.unwrap_or_default();
+        put_u64(&mut bytes, 24, intact.first_segment);
+        put_u64(&mut bytes, 32, intact.last_segment);
+        put_u64(&mut bytes, 40, intact.end_offset);
+        put_u64(&mut bytes, 48, intact.next_sequence);
+        put_u32(&mut bytes, 56, intact.last_checksum);
         put_u32(&mut bytes, 60, self.groups.len() as u32);
         put_u32(&mut bytes, 64, self.quarantined.len() as u32);
         for segment in &self.quarantined {
@@ -183,48 +152,55 @@ impl RepairState {
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        if !has_valid_checksum(bytes) || get_u32(bytes, 8) != VERSION {
+        if verified_version(bytes)? != FORMAT_VERSION {
             return None;
         }
-        let stage = match get_u32(bytes, 12) {
+        let stage = match u32_at(bytes, 12) {
             1 => Stage::Planned,
             2 => Stage::Quarantined,
             _ => return None,
         };
-        let segment_count = get_u32(bytes, 64) as usize;
+        let segment_count = u32_at(bytes, 64) as usize;
         let (quarantined, mut rest) = bytes[HEADER_BYTES..].split_at_checked(segment_count * 8)?;
         let mut groups = Vec::new();
-        for _ in 0..get_u32(bytes, 60) {
+        for _ in 0..u32_at(bytes, 60) {
             let (group, length) = GroupRepairState::decode(rest)?;
             groups.push(group);
             rest = rest.get(length..)?;
         }
         Some(Self {
             stage,
-            id: get_u64(bytes, 16),
-            intact: IntactRange {
-                first_segment: get_u64(bytes, 24),
-                last_segment: get_u64(bytes, 32),
-                end_offset: get_u64(bytes, 40),
-                next_sequence: get_u64(bytes, 48),
-                last_checksum: get_u32(bytes, 56),
-            },
+            id: u64_at(bytes, 16),
+            intact: nonzero(u64_at(bytes, 32)).map(|last_segment| IntactRange {
+                first_segment: u64_at(bytes, 24),
+                last_segment,
+                end_offset: u64_at(bytes, 40),
+                next_sequence: u64_at(bytes, 48),
+                last_checksum: u32_at(bytes, 56),
+            }),
             quarantined: quarantined
                 .chunks_exact(8)
-                .map(|number| get_u64(number, 0))
+                .map(|number| u64_at(number, 0))
                 .collect(),
             groups,
         })
     }
 }
 
-fn has_valid_checksum(bytes: &[u8]) -> bool {
-    bytes.len() >= HEADER_BYTES
-        && get_u32(bytes, 0) == crc32c::crc32c(&bytes[4..])
-        && get_u32(bytes, 4) == MAGIC
+/// Returns the file's format version, unless its checksum or magic number is wrong.
+fn verified_version(bytes: &[u8]) -> Option<u32> {
+    let is_valid = bytes.len() >= HEADER_BYTES
+        && u32_at(bytes, 0) == crc32c::crc32c(&bytes[4..])
+        && u32_at(bytes, 4) == MAGIC;
+    is_valid.then(|| u32_at(bytes, 8))
 }
 
 impl GroupRepairState {
+    /// Returns the highest term found, and the vote in it.
+    pub fn highest_vote(&self) -> (u64, Vote) {
+        (self.damage.highest_term, self.damage.highest_term_vote)
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         let description: String = self
             .damage
@@ -239,28 +215,18 @@ impl GroupRepairState {
         put_u32(bytes, 4, u32::from(self.damage.is_exact));
         put_u64(bytes, 8, self.damage.highest_index);
         put_u64(bytes, 16, self.damage.highest_term);
-        put_u64(bytes, 24, self.damage.highest_term_vote);
-        put_u64(bytes, 32, self.term);
-        put_u64(bytes, 40, self.vote);
-        put_u32(bytes, 92, description.len() as u32);
-        put_u32(bytes, 96, u32::from(self.repaired));
-        let Base {
-            index,
-            term,
-            time,
-            next_revision,
-        } = self.base;
-        for (position, value) in [index, term, time, next_revision].iter().enumerate() {
-            put_u64(bytes, 48 + 8 * position, *value);
-        }
-        if let Some((index, conf)) = &self.conf {
-            put_u64(bytes, 80, *index);
-            put_u32(bytes, 88, conf.len() as u32);
-        }
-        for part in [
-            description.as_bytes(),
-            self.conf.as_ref().map_or(&[], |conf| &conf.1),
-        ] {
+        put_u64(
+            bytes,
+            24,
+            self.damage.highest_term_vote.map_or(0, NonZeroU64::get),
+        );
+        bytes[32..64].copy_from_slice(&self.base.encode());
+        let (conf_index, conf) = self.conf.clone().unwrap_or_default();
+        put_u64(bytes, 64, conf_index);
+        put_u32(bytes, 72, conf.len() as u32);
+        put_u32(bytes, 76, description.len() as u32);
+        put_u32(bytes, 80, u32::from(self.repaired));
+        for part in [description.as_bytes(), &conf] {
             out.extend_from_slice(part);
             out.resize(out.len().next_multiple_of(8), 0);
         }
@@ -269,31 +235,24 @@ impl GroupRepairState {
     /// Returns the state and its encoded length.
     fn decode(bytes: &[u8]) -> Option<(Self, usize)> {
         let header = bytes.get(..GROUP_HEADER_BYTES)?;
-        let description_len = get_u32(header, 92) as usize;
+        let description_len = u32_at(header, 76) as usize;
         let description = bytes.get(GROUP_HEADER_BYTES..GROUP_HEADER_BYTES + description_len)?;
-        let conf_index = get_u64(header, 80);
+        let conf_index = u64_at(header, 64);
         let conf_start = GROUP_HEADER_BYTES + description_len.next_multiple_of(8);
-        let conf_end = conf_start + get_u32(header, 88) as usize;
+        let conf_end = conf_start + u32_at(header, 72) as usize;
         let conf = bytes.get(conf_start..conf_end)?;
         let repair_state = Self {
-            group: get_u32(header, 0),
+            group: u32_at(header, 0),
             damage: Damage {
                 description: String::from_utf8_lossy(description).into_owned(),
-                highest_index: get_u64(header, 8),
-                highest_term: get_u64(header, 16),
-                highest_term_vote: get_u64(header, 24),
-                is_exact: get_u32(header, 4) != 0,
+                highest_index: u64_at(header, 8),
+                highest_term: u64_at(header, 16),
+                highest_term_vote: NonZeroU64::new(u64_at(header, 24)),
+                is_exact: u32_at(header, 4) != 0,
             },
-            term: get_u64(header, 32),
-            vote: get_u64(header, 40),
-            base: Base {
-                index: get_u64(header, 48),
-                term: get_u64(header, 56),
-                time: get_u64(header, 64),
-                next_revision: get_u64(header, 72),
-            },
+            base: Base::decode(&header[32..])?,
             conf: (!conf.is_empty()).then(|| (conf_index, conf.to_vec())),
-            repaired: get_u32(header, 96) != 0,
+            repaired: u32_at(header, 80) != 0,
         };
         Some((repair_state, conf_end.next_multiple_of(8)))
     }
@@ -337,7 +296,7 @@ impl RepairFile {
     /// segment exists, recovery needs the intact range to know where to stop.
     pub fn remove_if_finished(&mut self, newest_segment: Option<u64>) -> Result<(), WalError> {
         if let Some(state) = &self.state
-            && newest_segment > Some(state.intact.last_segment)
+            && newest_segment > state.last_intact_segment()
             && state.groups.iter().all(|group| group.repaired)
         {
             RepairState::remove(&*self.fs, &self.dir)?;

@@ -28,7 +28,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::WalError;
-use super::group::Location;
+use super::group::{Location, Slot};
 use super::layout::FRAME_OVERHEAD_BYTES;
 use super::read::{ReadRun, add_to_runs, read_run};
 use super::state::State;
@@ -92,7 +92,7 @@ pub fn plan(
             return None;
         }
         let mut runs = Vec::new();
-        for (index, old_location) in group.live_entries_in(segment as u32) {
+        for (index, old_location) in group.live_entries_in(segment) {
             let limit = match batch.records.is_empty() {
                 true => available_bytes,
                 false => available_bytes.min(bytes_max),
@@ -145,8 +145,7 @@ fn frees_space(
 ) -> bool {
     let oldest = &state.segments[&segments.start];
     let groups = oldest.contents.last_indexes.keys();
-    let live_entries =
-        groups.flat_map(|group| state.groups[group].live_entries_in(segments.start as u32));
+    let live_entries = groups.flat_map(|group| state.groups[group].live_entries_in(segments.start));
     let bytes: usize = live_entries
         .map(|(_, location)| location.length as usize)
         .sum();
@@ -192,12 +191,8 @@ pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut 
     } in records
     {
         let group_log = state.group_mut(group);
-        let new_location = Location {
-            segment: target_segment as u32,
-            offset,
-            ..old_location
-        };
-        group_log.relocate(index, old_location, new_location);
+        let new_location = Location::new(target_segment, offset, old_location.length);
+        group_log.relocate(index, Slot::Durable(old_location), new_location);
         offset += old_location.length;
         let tracked_segment = state
             .segments

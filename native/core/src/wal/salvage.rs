@@ -24,16 +24,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::items::{CheckpointedGroup, Item, items};
 use super::layout::{
     END_MAGIC, FRAME_HEADER_BYTES, FRAME_TRAILER_BYTES, FrameHeader, FrameKind, SegmentHeader,
-    commit_checksum, get_u32, verify_frame,
+    commit_checksum, verify_frame,
 };
-use super::types::HardState;
+use super::types::{HardState, Vote};
+use crate::bytes::u32_at;
 use crate::record;
 
 /// The highest values found for one group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SalvagedGroup {
     pub term: u64,
-    pub vote: u64,
+    pub vote: Vote,
     pub last_index: u64,
     /// Log time: the replicated clock, stored in each entry, that decides key expiry.
     pub last_time: u64,
@@ -141,7 +142,7 @@ impl SalvageScan {
                     8
                 }
                 // This is a frame's trailer: a checksum, followed by `END_MAGIC`.
-                None if get_u32(rest, 4) == END_MAGIC => {
+                None if u32_at(rest, 4) == END_MAGIC => {
                     in_frame_body = false;
                     8
                 }
@@ -185,10 +186,9 @@ impl SalvageScan {
         self.advance_to(header.sequence);
         self.ends_with_seal = false;
         self.sequence = self.sequence.max(header.sequence + 1);
-        // A header has an index range only if all of the frame's records belong to one group.
-        if header.first_index > 0 {
-            let salvaged = self.groups.entry(header.group).or_default();
-            salvaged.last_index = salvaged.last_index.max(header.last_index);
+        if let Some(range) = header.index_range {
+            let salvaged = self.groups.entry(range.group).or_default();
+            salvaged.last_index = salvaged.last_index.max(range.last);
         }
         if let Some(verified) = verify_frame(bytes, header) {
             self.scan_items(header, verified.items);
@@ -213,7 +213,7 @@ impl SalvageScan {
         // The body has records besides its items, but the header does not name a single group, so
         // any group may have lost entries.
         if header.body_bytes > header.items_bytes
-            && header.first_index == 0
+            && header.index_range.is_none()
             && header.kind != FrameKind::Rewrite
         {
             self.exact_indexes.clear();
@@ -307,5 +307,5 @@ fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]>
         Some(parsed.ok()?.checksum())
     });
     let checksum = commit_checksum(header_bytes, item_bytes, checksums);
-    (well_formed && get_u32(trailer, 0) == checksum).then_some(item_bytes)
+    (well_formed && u32_at(trailer, 0) == checksum).then_some(item_bytes)
 }

@@ -21,7 +21,9 @@ use super::group::{BatchCache, CachedBatch, GroupLog};
 use super::items::{self, Item};
 use super::layout::{FRAME_OVERHEAD_BYTES, SEGMENT_HEADER_BYTES};
 use super::queue::SubmissionQueue;
-use super::types::{PAGE_BYTES, SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
+use super::types::{
+    GroupState, PAGE_BYTES, SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus,
+};
 use crate::sys::File;
 
 /// A segment file that holds frames. Readers keep clones of the `Arc`; a file with readers is never
@@ -124,6 +126,13 @@ impl State {
             None if self.closing.is_some() => Err(WalError::Closed),
             None => Ok(()),
         }
+    }
+
+    pub fn recovered_groups(&self) -> Vec<GroupState> {
+        let groups = self.groups.iter();
+        groups
+            .map(|(id, group)| group.recovered_state(*id))
+            .collect()
     }
 
     /// Returns a group that the writer has seen. Only the writer removes groups, so it exists.
@@ -454,17 +463,10 @@ impl SharedState {
     }
 
     pub fn status(&self) -> WalStatus {
-        let sync_pending_micros = self.sync_pending_micros();
         let state = self.state.lock();
         WalStatus {
             bytes: state.bytes(),
             segments: state.segments.len(),
-            groups: state
-                .groups
-                .iter()
-                .map(|(group_id, group)| group.status(*group_id))
-                .collect(),
-            queued_bytes: state.queue.bytes(),
             // The "tail" is the in-memory cache of recent log entries.
             tail_bytes: state.cache.bytes(),
             polled_micros: self.polled_micros.load(Ordering::Relaxed),
@@ -475,8 +477,6 @@ impl SharedState {
                 .buckets
                 .each_ref()
                 .map(|bucket| bucket.load(Ordering::Relaxed)),
-            sync_pending_micros,
-            disk_full: state.disk_full || state.last_write_failed,
         }
     }
 }

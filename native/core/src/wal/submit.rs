@@ -32,12 +32,7 @@ pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut terms = Vec::new();
     let mut offset = 0;
     for parsed in record::records_without_checksum_check(&batch.records) {
-        let view = parsed.map_err(|_| WalError::InvalidBatch {
-            // The group and the index are unknown.
-            group: 0,
-            index: 0,
-            reason: "the records are malformed",
-        })?;
+        let view = parsed.map_err(|_| WalError::invalid_batch("the records are malformed"))?;
         let header = view.header();
         let length = view.bytes().len() as u32;
         records.push(QueuedRecord {
@@ -161,24 +156,10 @@ fn check_records(
     segment_bytes: u64,
 ) -> Result<LastEntries, WalError> {
     let mut last_entries = LastEntries::new();
-    for (
-        &QueuedRecord {
-            group,
-            index,
-            length,
-            ..
-        },
-        &term,
-    ) in records.iter().zip(terms)
-    {
-        let reject = |reason| {
-            Err(WalError::InvalidBatch {
-                group,
-                index,
-                reason,
-            })
-        };
-        if u64::from(length) > segment_bytes / 2 {
+    for (record, &term) in records.iter().zip(terms) {
+        let QueuedRecord { group, index, .. } = *record;
+        let reject = |reason| Err(WalError::invalid_at(group, index, reason));
+        if u64::from(record.length) > segment_bytes / 2 {
             return reject("a record is larger than half a segment");
         }
         if index == 0 {
@@ -204,8 +185,7 @@ fn check_records(
     Ok(last_entries)
 }
 
-/// Checks that each hard state is a valid successor of its group's previous one. A `vote` of zero
-/// means that the replica has not voted.
+/// Checks that each hard state is a valid successor of its group's previous one.
 fn check_hard_states(
     state: &State,
     hard_states: &[(u32, HardState)],
@@ -224,7 +204,7 @@ fn check_hard_states(
         let reason = if proposed.term < current.term {
             "the term decreases"
         } else if proposed.term == current.term
-            && current.vote != 0
+            && current.vote.is_some()
             && proposed.vote != current.vote
         {
             "the vote changes within a term"
@@ -233,11 +213,7 @@ fn check_hard_states(
         } else {
             continue;
         };
-        return Err(WalError::InvalidBatch {
-            group,
-            index: proposed.commit,
-            reason,
-        });
+        return Err(WalError::invalid_at(group, proposed.commit, reason));
     }
     Ok(())
 }
@@ -273,16 +249,8 @@ pub fn check_checkpoint_size(
         checkpoint_bytes += items::conf_bytes(conf.len()).saturating_sub(reserved_bytes);
     }
     if checkpoint_bytes as u64 > segment_bytes / 8 {
-        let group = new_groups
-            .first()
-            .copied()
-            .or(batch.confs.first().map(|(group_id, ..)| *group_id));
         let reason = "a checkpoint of all groups would be larger than an eighth of a segment";
-        return Err(WalError::InvalidBatch {
-            group: group.unwrap_or(0),
-            index: 0,
-            reason,
-        });
+        return Err(WalError::invalid_batch(reason));
     }
     Ok(())
 }
@@ -300,10 +268,8 @@ pub fn reject_if_removing(
     };
     match groups.find(is_removing) {
         None => Ok(()),
-        Some(group) => Err(WalError::InvalidBatch {
-            group,
-            index: 0,
-            reason: "the group is being removed",
-        }),
+        Some(group) => Err(WalError::invalid_batch(format!(
+            "group {group} is being removed"
+        ))),
     }
 }

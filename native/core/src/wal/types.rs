@@ -5,6 +5,7 @@
 //! configuration.
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,12 +77,14 @@ impl WalOptions {
     }
 }
 
-/// Raft's persistent state for one group. `vote` is a replica id, or zero if this replica has not
-/// voted in this term.
+/// The id of the replica that has received this replica's vote in a term, if any has.
+pub type Vote = Option<NonZeroU64>;
+
+/// Raft's persistent state for one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     pub term: u64,
-    pub vote: u64,
+    pub vote: Vote,
     pub commit: u64,
 }
 
@@ -120,8 +123,8 @@ pub struct Damage {
     pub highest_index: u64,
     /// The highest term found. The recovered hard state has at least this term.
     pub highest_term: u64,
-    /// The vote in `highest_term`, or zero if none was found.
-    pub highest_term_vote: u64,
+    /// The vote in `highest_term`, if one was found.
+    pub highest_term_vote: Vote,
     /// True if the group cannot have acknowledged an entry or cast a vote beyond these values,
     /// because intact frames after the corruption confirm them. If false, the values are only lower
     /// bounds.
@@ -198,7 +201,7 @@ pub const SYNC_BUCKET_MICROS: [u64; 16] = [
     1_048_576, 2_097_152,
 ];
 
-/// The durable sequence numbers, and the frequently polled fields of `WalStatus`.
+/// The durable sequence numbers, and the other values that are polled frequently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalProgress {
     /// All submissions up to this WAL sequence number are durable. `Wal::submit` assigns the
@@ -207,9 +210,14 @@ pub struct WalProgress {
     /// Like `durable_seq`, for terms and votes only. It can be higher, because terms and votes are
     /// written ahead of queued records.
     pub durable_votes_seq: u64,
+    /// Total size on disk, including preallocated files.
     pub bytes: u64,
+    /// Record bytes that are submitted but not yet durable.
     pub queued_bytes: usize,
+    /// How long the caller has been waiting for the sync in progress.
     pub sync_pending_micros: u64,
+    /// True if the WAL cannot prepare a segment or write a frame, usually because the disk is full.
+    /// The caller should reject new writes while it is set.
     pub disk_full: bool,
 }
 
@@ -219,9 +227,6 @@ pub struct WalStatus {
     /// Total size on disk, including preallocated files.
     pub bytes: u64,
     pub segments: usize,
-    pub groups: Vec<GroupStatus>,
-    /// Record bytes that are submitted but not yet durable.
-    pub queued_bytes: usize,
     /// Record bytes in memory, including queued ones.
     pub tail_bytes: usize,
     /// Total time that the writer thread has spent busy-polling.
@@ -232,16 +237,10 @@ pub struct WalStatus {
     /// Bucket `i` counts the syncs that took at most `SYNC_BUCKET_MICROS[i]` and are in no earlier
     /// bucket.
     pub sync_buckets: [u64; SYNC_BUCKET_MICROS.len() + 1],
-    /// Age of the sync in progress. Zero if there is none.
-    pub sync_pending_micros: u64,
-    /// True if the WAL cannot prepare a segment or write a frame, usually because the disk is full.
-    /// The caller should reject new writes while it is set.
-    pub disk_full: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
-    pub group: u32,
     /// The first readable entry, or `last_index + 1` if there is none.
     pub first_index: u64,
     pub last_index: u64,

@@ -26,8 +26,8 @@ use std::time::Duration;
 use super::busy_poll::BusyPoller;
 use super::frame_builder::{self, Frame, NextFrame};
 use super::layout::{
-    self, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES,
-    SegmentHeader, commit_checksum, encode_trailer, segment_path,
+    self, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, IndexRange,
+    SEGMENT_HEADER_BYTES, SegmentHeader, commit_checksum, encode_trailer, segment_path,
 };
 use super::output::SegmentOutput;
 use super::state::{
@@ -420,15 +420,14 @@ impl Writer {
         Ok(true)
     }
 
-    /// Writes one frame into the active segment and syncs it. `index_range` is the (group, first
-    /// index, last index) of the records, if they all belong to one group.
+    /// Writes one frame into the active segment and syncs it.
     fn write_frame(
         &mut self,
         shared: &SharedState,
         kind: FrameKind,
         items: &[u8],
         records: &[&[u8]],
-        index_range: Option<(u32, u64, u64)>,
+        index_range: Option<IndexRange>,
     ) -> Result<(), WalError> {
         let header = self.encode_header(kind, (items, records), index_range);
         let active = self.active.as_mut().expect("a segment must be active");
@@ -462,18 +461,15 @@ impl Writer {
         &self,
         kind: FrameKind,
         (items, records): (&[u8], &[&[u8]]),
-        index_range: Option<(u32, u64, u64)>,
+        index_range: Option<IndexRange>,
     ) -> [u8; FRAME_HEADER_BYTES] {
-        let (group, first_index, last_index) = index_range.unwrap_or_default();
         let records: usize = records.iter().map(|slice| slice.len()).sum();
         let header = FrameHeader {
             salt: self.options.salt,
             segment: self.position.segment,
             sequence: self.position.sequence,
             synced_sequence: self.position.sequence - 1,
-            first_index,
-            last_index,
-            group,
+            index_range,
             body_bytes: (items.len() + records) as u32,
             items_bytes: items.len() as u32,
             previous_checksum: self.position.previous_checksum,
@@ -663,15 +659,12 @@ impl Writer {
 /// successor. A segment that was written before the last restart (`recovered`) is also truncated
 /// after the seal. `position` is the end of that segment.
 fn seal(mut old_segment: ActiveSegment, position: Position) -> Result<(), WalError> {
-    // A seal has no body, so the fields that describe one are zero.
     let header = FrameHeader {
         salt: old_segment.salt,
         segment: position.segment,
         sequence: position.sequence,
         synced_sequence: position.sequence - 1,
-        first_index: 0,
-        last_index: 0,
-        group: 0,
+        index_range: None,
         body_bytes: 0,
         items_bytes: 0,
         previous_checksum: position.previous_checksum,

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use eraft_core::engine::ErrorCode;
+use eraft_core::engine::{ErrorCode, Output};
 
 use crate::support::batches::GROUP;
 use crate::support::data_dirs::DataDir;
@@ -128,19 +128,24 @@ fn a_small_buffer_receives_only_whole_results() {
     // `result_queue_bytes` does not count.
     let one_result_len = engine.result_queue_bytes() as usize / 4 + GROUP_ID_BYTES;
 
-    // `take_results` returns the number of bytes written, or -n if it needs a buffer of n bytes.
-    assert_eq!(engine.take_results(&mut []), -(one_result_len as i64));
+    assert_eq!(
+        engine.take_results(&mut []),
+        Output::NeedsBytes(one_result_len)
+    );
 
     // The buffer has room for one result and a fraction of the next.
     let mut buffer = vec![0; one_result_len + 3];
     for index in 1..=4 {
-        assert_eq!(engine.take_results(&mut buffer), one_result_len as i64);
+        assert_eq!(
+            engine.take_results(&mut buffer),
+            Output::Written(one_result_len)
+        );
         assert_eq!(
             decode_entry_results(&buffer[..one_result_len])[0].index,
             index
         );
     }
-    assert_eq!(engine.take_results(&mut buffer), 0);
+    assert_eq!(engine.take_results(&mut buffer), Output::Written(0));
     assert_eq!(engine.result_queue_bytes(), 0);
 }
 

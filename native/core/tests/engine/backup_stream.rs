@@ -38,7 +38,7 @@ fn engine_with_large_entries(count: u64) -> TestEngine {
 /// Returns the stream's id.
 fn open_stream(engine: &TestEngine) -> Result<u32, EngineError> {
     // Any other value would be the id of a point-in-time view that was taken earlier.
-    const AT_CURRENT_STATE: u64 = 0;
+    const AT_CURRENT_STATE: Option<u64> = None;
     let response = engine
         .request_and_wait(|request_id| engine.open_stream(GROUP, AT_CURRENT_STATE, request_id))?;
     Ok(u32::from_le_bytes(response.try_into().unwrap()))

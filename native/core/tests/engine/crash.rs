@@ -79,7 +79,7 @@ impl Workload {
             GROUP,
             HardState {
                 term,
-                vote: 1,
+                vote: std::num::NonZeroU64::new(1),
                 commit,
             },
         )?;
@@ -282,7 +282,7 @@ fn a_power_loss_between_any_two_steps_loses_nothing_acknowledged() {
         }
         engine.cut_power(/* seed */ step_count);
         // Cutting the power also closes the engine.
-        assert_eq!(engine.poll().failure_code, ErrorCode::Closed.wire_code());
+        assert_eq!(engine.failure().unwrap().code, ErrorCode::Closed);
         assert_recovers(&engine.dir, &workload);
     }
 }

@@ -105,7 +105,7 @@ fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
         );
         let vote = HardState {
             term,
-            vote: CANDIDATE_ID,
+            vote: std::num::NonZeroU64::new(CANDIDATE_ID),
             commit: 0,
         };
         let wal_write = engine.submit_entry_with_hard_state(put("a", "1"), vote);

@@ -45,10 +45,7 @@ fn an_unknown_entry_kind_fails_the_engine_and_stays_in_the_log() {
         index: first_index,
     };
     assert_error(&engine.failure().unwrap(), ErrorCode::CannotApply, cause);
-    assert_eq!(
-        engine.poll().failure_code,
-        ErrorCode::CannotApply.wire_code()
-    );
+    assert!(engine.poll().has_failed);
     assert_rejects_wal_writes(&mut engine);
     assert_eq!(
         error_code(engine.try_start_apply_up_to(last_index, KeepResults)),
@@ -74,7 +71,7 @@ fn a_failed_wal_write_fails_the_engine() {
     engine.run_until_idle();
 
     assert!(!engine.is_durable(wal_write));
-    assert_eq!(engine.poll().failure_code, ErrorCode::Failed.wire_code());
+    assert_eq!(engine.failure().unwrap().code, ErrorCode::Failed);
     assert_error(
         &engine.failure().unwrap(),
         ErrorCode::Failed,

@@ -111,7 +111,7 @@ fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
         }
         let dir = follower.dir.clone();
         follower.cut_power(seed);
-        dir.corrupt_wal(seed).unwrap();
+        dir.corrupt_wal(seed).unwrap().unwrap();
 
         // In repair mode, the engine truncates a corrupted log instead of refusing to open it.
         let follower = dir.in_repair_mode().open();

@@ -228,7 +228,7 @@ fn a_failed_write_aborts_an_install_but_a_failed_flush_fails_the_engine() {
         ErrorCode::Failed,
         Cause::SnapshotInstallFailed,
     );
-    assert_eq!(follower.poll().failure_code, ErrorCode::Failed.wire_code());
+    assert_eq!(follower.failure().unwrap().code, ErrorCode::Failed);
 
     let own_last_index = follower.last_log_index();
     let follower = follower.restart();

@@ -42,7 +42,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
         let dir = dir_with_entries();
         let operations_before = dir.file_system().operation_count();
         // Flips bits in the WAL, and describes where.
-        let description = dir.corrupt_wal(seed).unwrap();
+        let description = dir.corrupt_wal(seed).unwrap().unwrap();
 
         assert_eq!(
             dir.file_system().operation_count(),
@@ -55,7 +55,10 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
             ErrorCode::DataDamaged,
             "seed {seed}: {description}"
         );
-        assert_eq!(dir_with_entries().corrupt_wal(seed).unwrap(), description);
+        assert_eq!(
+            dir_with_entries().corrupt_wal(seed).unwrap().unwrap(),
+            description
+        );
         distinct_descriptions.insert(description);
     }
     // Nearly all of the 60 seeds must cause different damage.
@@ -69,7 +72,7 @@ fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
 fn injecting_bit_rot_fails_on_a_disk_in_use_and_does_nothing_on_an_empty_one() {
     const SEED: u64 = 1;
     // `corrupt_wal` returns a description of the damage that it did.
-    const NO_DAMAGE: &str = "";
+    const NO_DAMAGE: Option<String> = None;
     let dir = DataDir::in_memory();
     assert_eq!(dir.corrupt_wal(SEED).unwrap(), NO_DAMAGE);
 
@@ -218,7 +221,7 @@ fn a_power_loss_preserves_everything_reported_as_durable() {
             let elections = n / 4;
             let hard_state = HardState {
                 term: 1 + elections,
-                vote: 1 + elections % 3,
+                vote: std::num::NonZeroU64::new(1 + elections % 3),
                 commit: n,
             };
             engine.submit_entry_with_hard_state(put(key(n), value(n)), hard_state);

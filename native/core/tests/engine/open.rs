@@ -55,7 +55,7 @@ fn a_directory_is_set_up_once_and_keeps_its_identity() {
     let mut engine = dir.open();
     let identity = engine.identity().unwrap();
     assert_eq!(Some(identity.bootstrap_id), dir.options.bootstrap_id);
-    assert_eq!(identity.node_id, dir.options.node_id);
+    assert_eq!(Some(identity.node_id), dir.options.node_id);
     assert!(engine.recovered_groups().is_empty());
     assert!(!engine.is_marked_as_having_voted());
     engine.mark_as_having_voted().unwrap();
@@ -133,7 +133,7 @@ fn with_format_version(identity_file: &[u8], version: u8) -> Vec<u8> {
 }
 
 #[test]
-fn a_corrupted_or_newer_identity_file_is_rejected() {
+fn a_corrupted_older_or_newer_identity_file_is_rejected() {
     let dir = closed_dir_without_entries();
     let intact = fs::read(dir.join(IDENTITY_FILE)).unwrap();
     let open_with_identity_file = |contents: &[u8]| {
@@ -155,12 +155,23 @@ fn a_corrupted_or_newer_identity_file_is_rejected() {
         error_code(open_with_identity_file(truncated)),
         ErrorCode::DataDamaged
     );
-    const CURRENT_VERSION: u8 = 1;
-    let newer = with_format_version(&intact, CURRENT_VERSION + 1);
-    assert_eq!(
-        error_code(open_with_identity_file(&newer)),
-        ErrorCode::DataVersion
-    );
+    const CURRENT_VERSION: u8 = 2;
+    for version in [CURRENT_VERSION - 1, CURRENT_VERSION + 1] {
+        fs::write(
+            dir.join(IDENTITY_FILE),
+            with_format_version(&intact, version),
+        )
+        .unwrap();
+        let before = file_checksums(dir.path());
+        let error = dir.open_error();
+        assert_eq!(error.code, ErrorCode::DataVersion);
+        // A newer version of eraft cannot read an older format, so only an export moves that data.
+        assert_eq!(
+            error.message.contains("eraft export"),
+            version < CURRENT_VERSION
+        );
+        assert_eq!(file_checksums(dir.path()), before);
+    }
     assert!(open_with_identity_file(&intact).is_ok());
 }
 
@@ -284,14 +295,19 @@ fn a_directory_that_cannot_be_created_is_an_io_error() {
 
 #[test]
 fn without_a_node_id_only_an_existing_directory_is_opened() {
-    const USE_STORED_NODE_ID: u32 = 0;
     let dir = DataDir::on_real_disk();
     assert_eq!(
-        dir.with_node_id(USE_STORED_NODE_ID).open_error().code,
+        dir.with_options(|options| options.node_id = None)
+            .open_error()
+            .code,
         ErrorCode::DataMissing
     );
     dir.open().close();
-    assert!(dir.with_node_id(USE_STORED_NODE_ID).try_open().is_ok());
+    assert!(
+        dir.with_options(|options| options.node_id = None)
+            .try_open()
+            .is_ok()
+    );
 }
 
 #[test]

@@ -7,8 +7,8 @@
 //! The engine has no background threads here. Each call of `step` does one unit of their work, such
 //! as one RocksDB write, and returns whether it made progress. `run_until_idle` does all of it.
 
-use eraft_core::engine::ReadOutcome::{NeedsBytes, Written};
-use eraft_core::engine::{EngineError, ErrorCode, ReadOutcome};
+use eraft_core::engine::Output::{NeedsBytes, Written};
+use eraft_core::engine::{EngineError, ErrorCode, Output};
 
 use crate::support::batches::{Batch, GROUP, parse_records};
 use crate::support::data_dirs::DataDir;
@@ -79,7 +79,7 @@ fn read_with_buffer_size(
     bytes: usize,
     engine: &TestEngine,
     requests: &[u8],
-) -> Result<ReadOutcome, EngineError> {
+) -> Result<Output, EngineError> {
     engine.read(GROUP, requests, &mut vec![0; bytes])
 }
 
@@ -248,11 +248,11 @@ fn recent_log_entries_are_read_from_the_cache() {
     let entries = engine.cached_log_entries(first..=last);
     assert_eq!(indexes_of(&entries), [first, last]);
     // `read_tail` reads the same cache. It selects up to `bytes_max` bytes of entries, and returns
-    // their negated size if they do not fit into the buffer.
+    // their size if they do not fit into the buffer.
     let (bytes_max, mut small_buffer) = (MIB, [0; 8]);
     assert_eq!(
         engine.read_tail(GROUP, first, last, bytes_max, &mut small_buffer),
-        Ok(-(entries.len() as i64))
+        Ok(Some(NeedsBytes(entries.len())))
     );
 }
 
@@ -275,9 +275,9 @@ fn a_full_response_queue_rejects_new_requests() {
 
     let rejected = fetch_the_entry();
     // The first response alone overfills the queue. Given too small a buffer, `take_responses`
-    // leaves that response queued, and returns its negated size.
-    let needed_bytes = -engine.take_responses(&mut [0; 20]);
-    assert!(needed_bytes > 2 * RESPONSE_QUEUE_BYTES as i64);
+    // leaves that response queued, and returns its size.
+    let output = engine.take_responses(&mut [0; 20]);
+    assert!(matches!(output, NeedsBytes(bytes) if bytes > 2 * RESPONSE_QUEUE_BYTES));
     assert_eq!(
         engine.take_request_outcomes(),
         [
@@ -363,6 +363,6 @@ fn closing_the_engine_through_one_handle_closes_it_for_all() {
         error_code(second_handle.submit_vote_in_term(1)),
         ErrorCode::Closed
     );
-    let status = second_handle.poll();
-    assert_eq!(status.failure_code, ErrorCode::Closed.wire_code());
+    assert!(second_handle.poll().has_failed);
+    assert_eq!(second_handle.failure().unwrap().code, ErrorCode::Closed);
 }

@@ -79,7 +79,7 @@ fn assert_at_end_of_scenario(scenario: &mut SplitScenario, engine: &TestEngine, 
 fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     let vote_for = |candidate_id, term| HardState {
         term,
-        vote: candidate_id,
+        vote: std::num::NonZeroU64::new(candidate_id),
         commit: 0,
     };
     let mut scenario = SplitScenario::without_flushes();

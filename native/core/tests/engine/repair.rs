@@ -32,7 +32,7 @@ fn append_next_entry(engine: &mut TestEngine, term: u64, commit: u64) {
     engine.set_term_of_new_entries(term);
     let hard_state = HardState {
         term,
-        vote: VOTED_FOR,
+        vote: std::num::NonZeroU64::new(VOTED_FOR),
         commit,
     };
     engine.submit_entry_with_hard_state(put(key(index), value(index)), hard_state);
@@ -63,7 +63,7 @@ fn stop_and_corrupt(engine: TestEngine, seed: u64) -> DataDir {
     } else {
         engine.close()
     }
-    let description = engine.dir.corrupt_wal(seed).unwrap();
+    let description = engine.dir.corrupt_wal(seed).unwrap().unwrap();
     println!("seed {seed}: {description}");
     engine.dir.clone()
 }
@@ -122,7 +122,10 @@ fn assert_reports_original_extent(log: &GroupState) {
     if damage.is_exact {
         assert_eq!(damage.highest_index, ENTRIES);
         assert_eq!(damage.highest_term, LAST_TERM);
-        assert_eq!(damage.highest_term_vote, VOTED_FOR);
+        assert_eq!(
+            damage.highest_term_vote,
+            std::num::NonZeroU64::new(VOTED_FOR)
+        );
     }
 }
 
@@ -240,7 +243,7 @@ fn replaced_entries_do_not_reappear_below_the_applied_index() {
         engine.apply_up_to(9);
         engine.run_store_flush();
         engine.cut_power(POWER_LOSS_SEED);
-        let description = dir.corrupt_wal(seed).unwrap();
+        let description = dir.corrupt_wal(seed).unwrap().unwrap();
         println!("seed {seed}: {description}");
 
         let engine = dir.in_repair_mode().open();

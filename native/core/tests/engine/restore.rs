@@ -53,7 +53,7 @@ fn a_restored_directory_has_a_new_identity() {
     // A real node has a new random seed at each start. That must not affect its stored identity.
     let engine = dir.with_random_seed(5).open();
     let identity = engine.identity().unwrap();
-    assert_eq!(identity.node_id, dir.options.node_id);
+    assert_eq!(Some(identity.node_id), dir.options.node_id);
     // The node has not yet taken part in an election of the new cluster.
     assert!(!engine.is_marked_as_having_voted());
     // The new bootstrap id is derived from both the configured one and the backup. A node that was
@@ -83,12 +83,11 @@ fn a_restored_directory_has_the_old_state_and_an_empty_log_after_it() {
     assert_eq!(log.compacted_index, BACKUP_INDEX);
     assert_eq!(log.compacted_term, BACKUP_TERM);
     assert_eq!(log.last_index, BACKUP_INDEX);
-    const NO_VOTE: u64 = 0;
     assert_eq!(
         log.hard_state,
         HardState {
             term: BACKUP_TERM,
-            vote: NO_VOTE,
+            vote: None,
             commit: BACKUP_INDEX
         }
     );

@@ -87,8 +87,7 @@ fn a_snapshot_records_its_position_and_configuration() {
 
     let info = &snapshot.info;
     assert_eq!((info.index, info.term), (3, 1));
-    assert_eq!(info.conf_index, 2);
-    assert_eq!(info.conf, b"current members");
+    assert_eq!(info.conf, Some((2, b"current members".to_vec())));
     assert_eq!(info.bytes, snapshot.file_bytes().len() as u64);
     let header = only_snapshot(&engine).header;
     // The bootstrap id identifies the cluster, like etcd's initial cluster token.

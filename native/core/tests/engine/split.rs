@@ -27,7 +27,7 @@ const CHILD_RAFT_CONF: &[u8] = b"members";
 /// A node can be asked to vote in group 2 before it has applied the split that creates the group.
 const EARLY_VOTE: HardState = HardState {
     term: 9,
-    vote: CANDIDATE_ID,
+    vote: std::num::NonZeroU64::new(CANDIDATE_ID),
     commit: 0,
 };
 /// Larger than 32 bits, to check that a vote is stored in full.

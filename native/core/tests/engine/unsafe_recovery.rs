@@ -79,7 +79,6 @@ fn recovery_applies_the_whole_log_and_starts_a_new_one() {
 /// The old nodes must not be able to mistake the new cluster for theirs.
 #[test]
 fn recovery_replaces_every_id_except_the_node_id() {
-    const UNASSIGNED: [u8; 16] = [0; 16];
     let survivor = surviving_node();
     let old = survivor.identity().unwrap();
     survivor.recover_unsafely().unwrap();
@@ -91,7 +90,7 @@ fn recovery_replaces_every_id_except_the_node_id() {
     // Nodes form a cluster only if they share a bootstrap id, like etcd's initial cluster token.
     assert_ne!(new.bootstrap_id, old.bootstrap_id);
     // The cluster id is a separate, random id, which the first leader will assign.
-    assert_eq!(engine.recovered_state().applied.cluster_id, UNASSIGNED);
+    assert_eq!(engine.recovered_state().applied.cluster_id, None);
     assert!(
         !engine.is_marked_as_having_voted(),
         "the node has not voted in the new cluster yet"

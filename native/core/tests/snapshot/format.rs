@@ -3,30 +3,31 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary, Writer, verify};
+use eraft_core::snapshot::{Header, Reader, SnapshotError, SnapshotKind, Summary, Writer};
 use eraft_core::sys::{FileSystem, MemoryFileSystem};
 
 use crate::support::disks::TestDisk;
+use crate::support::snapshot_files::verify;
 
 const FILE: &str = "/snapshots/a.snap";
 /// The writer fills this file, and renames it to `FILE` when it finishes.
 const TEMP_FILE: &str = "/snapshots/a.tmp";
 
-const FORMAT_VERSION: u32 = 5;
+const FORMAT_VERSION: u32 = 6;
 /// The writer's size limit for a chunk, which it states in the file's header.
 const CHUNK_BYTES_MAX: u32 = 2 << 20;
 const LZ4_COMPRESSION: u32 = 1;
-/// Set if the snapshot holds cluster metadata instead of client data.
-const SYSTEM_FLAG: u32 = 1 << 31;
+const FULL_BACKUP: u8 = 2;
+const CREATED_AT_MS: u64 = 4321;
 /// The value of an unused field.
 const RESERVED: u32 = 0;
 
 // The layout of the header that `sample_header` returns.
-const FILE_HEADER_BYTES: usize = 160;
+const FILE_HEADER_BYTES: usize = 176;
 const VERSION_OFFSET: usize = 8;
 const HEADER_SIZE_OFFSET: usize = 12;
-const RAFT_CONF_SIZE_OFFSET: usize = 120;
-const HEADER_CRC_OFFSET: usize = 152;
+const RAFT_CONF_SIZE_OFFSET: usize = 148;
+const HEADER_CRC_OFFSET: usize = 168;
 
 // The layout of a chunk's header.
 const CHUNK_HEADER_BYTES: usize = 32;
@@ -38,7 +39,10 @@ fn sample_header() -> Header {
     Header {
         // A hash of the cluster's name and initial members.
         bootstrap_id: [7; 16],
-        cluster_id: [8; 16],
+        cluster_id: Some([8; 16]),
+        kind: SnapshotKind::FullBackup {
+            created_at_ms: CREATED_AT_MS,
+        },
         group: 1,
         id: [9; 16],
         index: 90,
@@ -47,14 +51,13 @@ fn sample_header() -> Header {
         time: 1234,
         // How long that clock has stood still, for example while the cluster was down.
         downtime: 56,
-        unix_time: 7890,
+        unix_time: Some(7890),
         // The store's command counter, as in etcd.
         revision: 500,
         // Stored separately, because revisions may have gaps.
         next_revision: 501,
         // The Raft membership configuration.
-        conf_index: 80,
-        conf: b"members".to_vec(),
+        conf: Some((80, b"members".to_vec())),
         // The key range of the Raft group. An empty end is unbounded.
         start: b"b".to_vec(),
         end: Vec::new(),
@@ -253,15 +256,17 @@ fn hand_built_sample_header() -> HandBuiltPart {
     let mut bytes = b"ERAFTSNP".to_vec();
     bytes.extend(u32s(&[FORMAT_VERSION, FILE_HEADER_BYTES as u32]));
     bytes.extend(u32s(&[CHUNK_BYTES_MAX, header.group]));
-    bytes.extend([header.bootstrap_id, header.cluster_id, header.id].concat());
+    bytes.extend([header.bootstrap_id, header.cluster_id.unwrap(), header.id].concat());
     bytes.extend(u64s(&[header.index, header.term, header.time]));
     bytes.extend(u64s(&[header.revision, header.next_revision]));
-    bytes.extend(u64s(&[header.conf_index]));
-    bytes.extend(u32s(&[header.conf.len() as u32]));
-    // This field also holds the length of `header.end`, which is 0 here.
-    bytes.extend(u32s(&[header.start.len() as u32 | SYSTEM_FLAG]));
-    bytes.extend(u64s(&[header.downtime, header.unix_time]));
-    bytes.extend(&header.conf);
+    let (conf_index, conf) = header.conf.unwrap();
+    bytes.extend(u64s(&[conf_index, header.downtime]));
+    bytes.extend(u64s(&[header.unix_time.unwrap(), CREATED_AT_MS]));
+    bytes.extend([FULL_BACKUP, header.system.into(), 0, 0]);
+    bytes.extend(u32s(
+        &[&conf, &header.start, &header.end].map(|field| field.len() as u32),
+    ));
+    bytes.extend(conf);
     bytes.extend(&header.start);
     let checksum = crc32c::crc32c(&bytes);
     bytes.extend(u32s(&[checksum, RESERVED]));
@@ -374,20 +379,44 @@ fn a_part_of_another_snapshot_is_detected() {
 }
 
 #[test]
-fn a_newer_version_is_not_reported_as_corruption() {
-    let mut file = sample_file();
-    set_u32(&mut file, VERSION_OFFSET, FORMAT_VERSION + 1);
-    update_header_checksum(&mut file);
+fn another_version_is_not_reported_as_corruption() {
+    // The header of another version may be shorter or longer than the current one.
+    for (version, length) in [(FORMAT_VERSION - 1, 152), (FORMAT_VERSION + 1, 256)] {
+        let mut file = [&b"ERAFTSNP"[..], &u32s(&[version, length])].concat();
+        file.resize(length as usize - 8, 0);
+        file.extend(u32s(&[crc32c::crc32c(&file), RESERVED]));
 
-    let outcome = verify_and_read(&file);
+        let outcome = verify_and_read(&file);
 
-    let Err(SnapshotError::Version {
-        found, supported, ..
-    }) = outcome
-    else {
-        panic!("{outcome:?}")
-    };
-    assert_eq!((found, supported), (FORMAT_VERSION + 1, FORMAT_VERSION));
+        let Err(SnapshotError::Version {
+            found, supported, ..
+        }) = outcome
+        else {
+            panic!("{outcome:?}")
+        };
+        assert_eq!((found, supported), (version, FORMAT_VERSION));
+    }
+}
+
+#[test]
+fn each_kind_and_each_absent_field_is_read_back() {
+    let created_at_ms = CREATED_AT_MS;
+    for kind in [
+        SnapshotKind::Raft,
+        SnapshotKind::FullBackup { created_at_ms },
+        SnapshotKind::IncrementalBackup { created_at_ms },
+    ] {
+        let header = Header {
+            kind,
+            cluster_id: None,
+            unix_time: None,
+            conf: None,
+            ..sample_header()
+        };
+        let disk = disk_with(&write_file(&header, &[]));
+        let reader = Reader::open_single(&disk, Path::new(FILE)).unwrap();
+        assert_eq!(*reader.header(), header);
+    }
 }
 
 #[test]

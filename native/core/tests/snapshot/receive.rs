@@ -8,10 +8,11 @@
 
 use std::path::{Path, PathBuf};
 
-use eraft_core::snapshot::{Announcement, Header, Reader, Receiver, SnapshotError, Writer, verify};
+use eraft_core::snapshot::{Announcement, Header, Reader, Receiver, SnapshotError, Writer};
 use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem};
 
 use crate::support::disks::TestDisk;
+use crate::support::snapshot_files::verify;
 
 const DIR: &str = "/snapshots";
 const FILE: &str = "/snapshots/a.snap";

@@ -250,7 +250,7 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     let mut log = LogBuilder::default();
     let (first_id, second_id, third_id) = ([7; 16], [8; 16], [9; 16]);
     store.apply_records(&log.record_without_commands(KIND_NOOP, &first_id));
-    assert_eq!(store.applied(GROUP).cluster_id, first_id);
+    assert_eq!(store.applied(GROUP).cluster_id, Some(first_id));
 
     store.apply_records(&log.record_without_commands(KIND_NOOP, &second_id));
     store.apply_records(&log.record(&[Batch::new().put(b"a", b"1")]));
@@ -258,7 +258,7 @@ fn the_first_noop_entry_fixes_the_cluster_id() {
     drop(store);
     let store = open(dir.path()).unwrap();
     store.apply_records(&log.record_without_commands(KIND_NOOP, &third_id));
-    assert_eq!(store.applied(GROUP).cluster_id, first_id);
+    assert_eq!(store.applied(GROUP).cluster_id, Some(first_id));
 }
 
 #[test]

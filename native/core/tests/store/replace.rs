@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::thread;
 
-use eraft_core::store::{AppliedPosition, KeyRange, Store, StoreError, is_valid_row};
+use eraft_core::store::{AppliedPosition, KeyRange, LogBase, Store, StoreError, is_valid_row};
 
 use crate::support::batches::batch_status::APPLIED;
 use crate::support::batches::{Batch, GROUP, LogBuilder, encode_read_request};
@@ -17,9 +17,15 @@ use crate::support::stores::{
 
 /// Small, so that a state is staged in several calls.
 const ROWS_PER_CHUNK: usize = 7;
-/// An install saves these bytes for its caller, which uses them to reset the Raft log. The store
-/// lists them as pending until the caller deletes them.
-const LOG_BASE: &[u8] = b"where the log must begin";
+/// An install saves this for its caller, which uses it to reset the Raft log. The store lists it as
+/// pending until the caller deletes it.
+static LOG_BASE: LogBase = LogBase {
+    index: 1,
+    term: 2,
+    time: 3,
+    next_revision: 4,
+    conf: None,
+};
 
 #[derive(Debug, PartialEq)]
 struct State {
@@ -76,7 +82,7 @@ fn replace_state(db: &TestStore, state: &State) {
     }
     let all_keys = KeyRange::default();
     db.store()
-        .install_state(GROUP, &staged, all_keys, state.applied, LOG_BASE)
+        .install_state(GROUP, &staged, all_keys, state.applied, Some(&LOG_BASE))
         .unwrap();
 }
 
@@ -206,12 +212,12 @@ fn each_step_of_an_install_can_be_retried_after_a_failed_write() {
     }
     fail_once_and_retry(&|| {
         let all_keys = KeyRange::default();
-        store.install_state(GROUP, &staged, all_keys, new.applied, LOG_BASE)
+        store.install_state(GROUP, &staged, all_keys, new.applied, Some(&LOG_BASE))
     });
     assert_eq!(state_of(&db), new);
     assert_eq!(
         store.pending_log_bases().unwrap(),
-        [(GROUP, LOG_BASE.to_vec())]
+        [(GROUP, LOG_BASE.clone())]
     );
     fail_once_and_retry(&|| store.delete_log_base(GROUP));
     assert_eq!(store.pending_log_bases().unwrap(), []);

@@ -85,7 +85,7 @@ impl DataDir {
     }
 
     pub fn with_node_id(&self, node_id: u32) -> DataDir {
-        self.with_options(|options| options.node_id = node_id)
+        self.with_options(|options| options.node_id = Some(node_id))
     }
 
     /// Changes the bootstrap id, which is the equivalent of etcd's initial cluster token.
@@ -228,7 +228,7 @@ impl DataDir {
     }
 
     /// Damages the WAL at a place that `seed` selects. Returns a description of the damage.
-    pub fn corrupt_wal(&self, seed: u64) -> Result<String, EngineError> {
+    pub fn corrupt_wal(&self, seed: u64) -> Result<Option<String>, EngineError> {
         engine::inject_bit_rot(self.disk_name(), seed)
     }
 

@@ -11,8 +11,8 @@
 use std::ops::RangeInclusive;
 
 use eraft_core::engine::{
-    EngineError, EngineHandle, ErrorCode, RESPONSE_HEADER_BYTES, RESULT_HEADER_BYTES, ReadOutcome,
-    ReadRequest, SnapshotRequest,
+    EngineError, EngineHandle, ErrorCode, Lookup, Output, RESPONSE_HEADER_BYTES,
+    RESULT_HEADER_BYTES, ReadRequest, SnapshotRequest,
 };
 use eraft_core::snapshot::{Announcement, SnapshotId};
 
@@ -162,7 +162,7 @@ fn decode_next_response(bytes: &mut &[u8]) -> Response {
 /// Sends concatenated read requests, and returns one answer for each.
 pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<ReadAnswer> {
     let mut buffer = vec![0; 16 * 1024];
-    let ReadOutcome::Written(length) = handle.read(group, requests, &mut buffer).unwrap() else {
+    let Output::Written(length) = handle.read(group, requests, &mut buffer).unwrap() else {
         panic!("the buffer is too small")
     };
     let mut bytes = &buffer[..length];
@@ -177,9 +177,11 @@ pub fn send_reads(handle: &EngineHandle, group: u32, requests: &[u8]) -> Vec<Rea
     answers
 }
 
-/// The engine returns a negative length if the output buffer is too small.
-fn checked_length(length: i64) -> usize {
-    usize::try_from(length).expect("the output fits in the buffer")
+fn checked_length(output: Output) -> usize {
+    let Output::Written(length) = output else {
+        panic!("the output must fit in the buffer")
+    };
+    length
 }
 
 impl TestEngine {
@@ -292,11 +294,10 @@ impl TestEngine {
         buffer: &mut [u8],
     ) -> CacheLookup {
         match self.get_cached(GROUP, key.as_ref(), buffer).unwrap() {
-            length @ 0.. => CacheLookup::Found(buffer[..length as usize].to_vec()),
-            -1 => CacheLookup::Absent,
-            -2 => CacheLookup::CannotAnswerFromMemory,
-            // The code -3 - n asks for a buffer of n bytes.
-            code => CacheLookup::NeedsBufferOf((-3 - code) as usize),
+            Lookup::Found(Output::Written(length)) => CacheLookup::Found(buffer[..length].to_vec()),
+            Lookup::Found(Output::NeedsBytes(bytes)) => CacheLookup::NeedsBufferOf(bytes),
+            Lookup::Absent => CacheLookup::Absent,
+            Lookup::Miss => CacheLookup::CannotAnswerFromMemory,
         }
     }
 
@@ -332,7 +333,7 @@ impl TestEngine {
             /* bytes_max */ buffer.len(),
             &mut buffer,
         );
-        buffer[..checked_length(length.unwrap())].to_vec()
+        buffer[..length.unwrap().map_or(0, checked_length)].to_vec()
     }
 
     /// Requests encoded entries from the WAL on disk, and returns the request id.
@@ -370,7 +371,12 @@ impl TestEngine {
         self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
     }
 
-    pub fn open_stream(&self, group: u32, cross_shard_snapshot_id: u64, tag: u32) -> Submitted {
+    pub fn open_stream(
+        &self,
+        group: u32,
+        cross_shard_snapshot_id: Option<u64>,
+        tag: u32,
+    ) -> Submitted {
         self.submit_snapshot_request(
             SnapshotRequest::OpenStream {
                 group,

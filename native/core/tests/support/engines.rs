@@ -11,7 +11,6 @@ pub const BOOTSTRAP_ID: [u8; 16] = [7; 16];
 /// The thread that asks the engine to apply log entries writes their changes to RocksDB itself if
 /// they total at most this size. Larger writes go to a background thread, the *apply thread*.
 pub const CALLING_THREAD_WRITE_BYTES_MAX: usize = 4096;
-const DERIVE_ID_FROM_ENTROPY: u64 = 0;
 
 /// Returns options with small sizes for a *stepped* engine: it has no background threads, and works
 /// only when the test calls `step`. `memory_disk` names an in-memory disk; without it the engine
@@ -19,9 +18,9 @@ const DERIVE_ID_FROM_ENTROPY: u64 = 0;
 pub fn default_options(dir: &Path, memory_disk: Option<&str>) -> Options {
     Options {
         dir: dir.to_path_buf(),
-        node_id: 1,
+        node_id: Some(1),
         // Peers use this id to tell the node's data directory from all others.
-        directory_id: DERIVE_ID_FROM_ENTROPY,
+        directory_id: None,
         bootstrap_id: Some(BOOTSTRAP_ID),
         // The source of the engine's random choices. It is fixed, so that runs are repeatable.
         entropy: [3; 32],

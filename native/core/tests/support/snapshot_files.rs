@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use eraft_core::engine::{
     BackupChain, EngineError, Locks, SnapshotInfo, recover_data_dir, restore_data_dir,
 };
-use eraft_core::snapshot::{Header, SnapshotId, snapshot_name, verify};
+use eraft_core::snapshot::{Header, Reader, SnapshotError, SnapshotId, Summary, snapshot_name};
 use eraft_core::store::Deadlines;
 use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
 
@@ -120,4 +120,15 @@ pub fn parse_snapshot(file_bytes: &[u8]) -> SnapshotContents {
     };
     let (header, _summary) = verify(&fs, Path::new(BACKUP_PATH), &mut collect_row).unwrap();
     SnapshotContents { header, rows }
+}
+
+/// Reads and verifies a file that holds one snapshot, and passes every row to `is_valid_row`.
+pub fn verify(
+    fs: &dyn FileSystem,
+    path: &Path,
+    is_valid_row: &mut dyn FnMut(eraft_core::snapshot::Row<'_>) -> bool,
+) -> Result<(Header, Summary), SnapshotError> {
+    let mut reader = Reader::open_single(fs, path)?;
+    reader.verify_all(is_valid_row)?;
+    Ok((reader.header().clone(), reader.summary()))
 }

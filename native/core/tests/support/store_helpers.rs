@@ -223,7 +223,7 @@ pub trait StoreHelpers {
         snapshot_position: AppliedPosition,
     ) {
         // A real receiver also saves where its Raft log must now begin.
-        let no_log_start = b"";
+        let no_log_start = None;
         self.store()
             .install_state(group, staged, range, snapshot_position, no_log_start)
             .unwrap();

@@ -285,7 +285,7 @@ impl TestEngine {
     }
 
     pub fn has_failed(&self) -> bool {
-        self.poll().failure_code != 0
+        self.poll().has_failed
     }
 
     /// Does the queued background work (WAL writes, applies, flushes, reads and snapshots), until
@@ -371,7 +371,7 @@ impl TestEngine {
             GROUP,
             HardState {
                 term,
-                vote: 1,
+                vote: std::num::NonZeroU64::new(1),
                 commit: 0,
             },
         )

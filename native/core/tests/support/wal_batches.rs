@@ -143,7 +143,7 @@ impl GroupHardState {
     }
 
     pub fn vote_for(mut self, candidate: u64) -> Self {
-        self.hard_state.vote = candidate;
+        self.hard_state.vote = std::num::NonZeroU64::new(candidate);
         self
     }
 

@@ -243,16 +243,12 @@ impl WalDriver {
         if self.wal().failure().is_some() {
             return; // A failed WAL may lack submitted entries. `perform` returns the failure.
         }
-        let logs = self.wal().status().groups;
-        let nonempty_logs = logs.iter().filter(|log| log.first_index <= log.last_index);
-        for log in nonempty_logs {
+        let logs = self.wal().logs().into_iter();
+        for (group, log) in logs.filter(|(_, log)| log.first_index <= log.last_index) {
             // The model never compacts, so its entries start at log index 1.
-            let entries = &self.latest_model().group(log.group).entries;
+            let entries = &self.latest_model().group(group).entries;
             let expected = entries[log.first_index as usize - 1..].concat();
-            match self
-                .wal()
-                .read_entries(log.group, log.first_index..=u64::MAX)
-            {
+            match self.wal().read_entries(group, log.first_index..=u64::MAX) {
                 Ok(read) => assert!(read == expected, "{log:?}"),
                 Err(WalError::Io { .. }) => {} // The test has injected a disk fault.
                 Err(error) => panic!("{log:?}: {error}"),
@@ -284,7 +280,10 @@ impl WalDriver {
 
     fn current_hard_state(&self, group: u32) -> GroupHardState {
         let HardState { term, vote, commit } = self.latest_model().group(group).hard_state;
-        hard_state(group).term(term).vote_for(vote).commit(commit)
+        hard_state(group)
+            .term(term)
+            .vote_for(vote.map_or(0, u64::from))
+            .commit(commit)
     }
 
     fn next_entries(&self, group: u32, count: u64) -> Entries {

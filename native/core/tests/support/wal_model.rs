@@ -33,7 +33,7 @@ pub struct GroupModel {
     conf: Option<(u64, Vec<u8>)>,
 }
 
-pub fn term_and_vote(state: HardState) -> (u64, u64) {
+pub fn term_and_vote(state: HardState) -> (u64, eraft_core::wal::Vote) {
     (state.term, state.vote)
 }
 

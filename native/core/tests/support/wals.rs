@@ -216,8 +216,15 @@ impl<Disk: FileSystem + Clone + 'static> TestWal<Disk> {
         self.progress().durable_votes_seq >= seq
     }
 
+    /// Returns the index range of each group. The tests use only small group ids.
+    pub fn logs(&self) -> std::collections::BTreeMap<u32, eraft_core::wal::GroupStatus> {
+        (0..1000)
+            .filter_map(|id| Some((id, self.wal.group(id)?)))
+            .collect()
+    }
+
     pub fn has_write_waiting_for_space(&self) -> bool {
-        let status = self.status();
+        let status = self.progress();
         status.disk_full && status.queued_bytes > 0
     }
 

@@ -420,8 +420,8 @@ fn an_idle_wal_stops_syncing_and_reports_nothing_pending() {
     assert_eq!(status.sync_count, syncs);
     let sync_latency_histogram = status.sync_buckets;
     assert_eq!(sync_latency_histogram.iter().sum::<u64>(), syncs);
-    let age_of_running_sync = status.sync_pending_micros;
-    assert_eq!((age_of_running_sync, status.queued_bytes), (0, 0));
+    let age_of_running_sync = wal.progress().sync_pending_micros;
+    assert_eq!((age_of_running_sync, wal.progress().queued_bytes), (0, 0));
 }
 
 #[test]

@@ -238,17 +238,19 @@ fn only_the_last_frame_can_be_mistaken_for_a_torn_write() {
 }
 
 #[test]
-fn a_newer_format_is_rejected_without_changing_any_file() {
-    let disk = history_of_closed_wal().disk;
-    set_format_version(&disk, FORMAT_VERSION + 1);
-    let files_before = wal_files(&disk);
+fn an_older_or_newer_format_is_rejected_without_changing_any_file() {
+    for version in [FORMAT_VERSION - 1, FORMAT_VERSION + 1] {
+        let disk = history_of_closed_wal().disk;
+        set_format_version(&disk, version);
+        let files_before = wal_files(&disk);
 
-    let outcome = TestWal::open(&disk, default_options());
+        let outcome = TestWal::open(&disk, default_options());
 
-    assert!(
-        matches!(outcome, Err(WalError::UnsupportedFormat { found, .. }) if found > FORMAT_VERSION)
-    );
-    assert!(wal_files(&disk) == files_before);
+        assert!(
+            matches!(outcome, Err(WalError::UnsupportedFormat { found, .. }) if found == version)
+        );
+        assert!(wal_files(&disk) == files_before);
+    }
 }
 
 /// Recovery treats an invalid frame as corruption, not as a torn write, if it finds a sync mark
@@ -267,9 +269,7 @@ fn a_sync_mark_forged_inside_a_client_value_is_ignored() {
         sequence: 1000,
         synced_sequence: 999,
         // A sync mark has no contents.
-        first_index: 0,
-        last_index: 0,
-        group: 0,
+        index_range: None,
         body_bytes: 0,
         items_bytes: 0,
         // An arbitrary guess at the checksum of frame 999.

@@ -35,7 +35,7 @@ fn a_power_loss_at_any_operation_loses_nothing_acknowledged() {
     let fault_free = WalDriver::after_performing(&actions);
     let operations = fault_free.disk.operation_count();
     assert!(operations > 500, "the workload is too short");
-    for group_log in fault_free.wal().status().groups {
+    for group_log in fault_free.wal().logs().into_values() {
         assert!(
             group_log.first_index > 1,
             "the workload must compact {group_log:?}"

@@ -27,7 +27,7 @@ fn writes_wait_until_space_returns() {
         last_seq = wal.submit_and_run_until_idle(entry(GROUP_1, index));
     }
 
-    assert!(wal.status().disk_full && !wal.is_durable(last_seq));
+    assert!(wal.progress().disk_full && !wal.is_durable(last_seq));
     assert!(
         last_durable_index(&wal) > 30,
         "the first writes fit into preallocated segments"
@@ -43,7 +43,7 @@ fn writes_wait_until_space_returns() {
     wal.disk.set_capacity(None);
     wal.run_until_durable(last_seq);
 
-    assert!(!wal.status().disk_full);
+    assert!(!wal.progress().disk_full);
     let mut expected = WalModel::default();
     expected.apply(entries(GROUP_1, 1..=200));
     wal.open_copy_after_power_loss()
@@ -103,7 +103,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
         });
         seqs.max().unwrap()
     };
-    while !wal.status().disk_full {
+    while !wal.progress().disk_full {
         submit_entries(10);
         wal.run_until_idle();
     }
@@ -119,7 +119,7 @@ fn deleted_segments_are_freed_immediately_when_the_disk_is_full() {
     wal.run_until_durable(last_seq);
 
     assert_eq!(disk.removed_but_open_bytes(), 0);
-    assert!(!wal.status().disk_full);
+    assert!(!wal.progress().disk_full);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn a_wal_opens_on_a_full_disk() {
     // After later restarts it has no space for a segment, but still serves reads.
     for _ in 0..3 {
         wal = reopen_and_read(wal);
-        assert!(wal.status().disk_full);
+        assert!(wal.progress().disk_full);
     }
 
     let wal = wal.kill_and_reopen();
@@ -162,7 +162,7 @@ fn a_log_compacted_as_fast_as_it_grows_needs_no_new_file() {
     let entries_kept = 2 * SEGMENT_BYTES / ENTRY_BYTES as u64;
     let append_and_compact = |index: u64| {
         let seq = wal.submit_and_run_until_idle(entry(GROUP_1, index));
-        assert!(wal.is_durable(seq) && !wal.status().disk_full);
+        assert!(wal.is_durable(seq) && !wal.progress().disk_full);
         wal.compact_through(GROUP_1, index.saturating_sub(entries_kept));
     };
 
@@ -208,7 +208,7 @@ fn enospc_at_any_operation_fails_the_wal_only_in_a_sync_or_at_startup() {
         let outcome = driver.open().and_then(|()| {
             actions.iter().try_for_each(|action| {
                 driver.perform(action)?;
-                was_ever_reported_full |= driver.wal().status().disk_full;
+                was_ever_reported_full |= driver.wal().progress().disk_full;
                 Ok(())
             })
         });

@@ -12,7 +12,7 @@ use eraft_core::wal::{GroupState, HardState, WalOptions, layout};
 
 use crate::support::wals::*;
 
-const FORMAT_VERSION: u8 = 4;
+const FORMAT_VERSION: u8 = 5;
 const SEGMENT_NUMBER: u64 = 1;
 /// Frames are numbered consecutively.
 const FIRST_FRAME_SEQUENCE: u64 = 1;
@@ -189,7 +189,7 @@ fn a_segment_built_from_the_specification_opens() {
         group: GROUP,
         hard_state: HardState {
             term: TERM,
-            vote: VOTED_FOR,
+            vote: std::num::NonZeroU64::new(VOTED_FOR),
             commit: COMMIT_INDEX,
         },
         last_index: 2,
@@ -225,20 +225,6 @@ fn the_wal_writes_exactly_the_specified_bytes() {
     wal.close().unwrap(); // Writes the batch, and then a sync mark.
 
     assert!(wal.disk.read_file(segment_path(SEGMENT_NUMBER)) == reference_segment());
-}
-
-/// Later versions only added features, which this log does not use. The test can therefore imitate
-/// an old segment by changing the version number in the segment header.
-#[test]
-fn a_segment_of_format_version_1_opens() {
-    let wal = TestWal::new();
-    wal.submit(entries(GROUP, 1..=3));
-    wal.close().unwrap();
-
-    set_format_version(&wal.disk, 1);
-
-    let wal = TestWal::open(&wal.disk, default_options()).unwrap();
-    assert_eq!(wal.recovered(GROUP).last_index, 3);
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn removed_groups_use_no_space() {
     wal.submit_and_run_until_idle(entry(GROUP_1, /* index */ 1));
 
     let status = wal.status();
-    assert_eq!(status.groups.len(), 1, "{status:?}");
+    assert_eq!(wal.logs().len(), 1, "{:?}", wal.logs());
     assert!(status.segments <= 3, "{status:?}");
     let wal = wal.kill_and_reopen();
     let ids: Vec<u32> = wal.recovered_groups.iter().map(|log| log.group).collect();

@@ -77,16 +77,16 @@ fn a_queued_suffix_replacement_does_not_keep_the_disk_full() {
 #[test]
 fn space_is_freed_even_if_no_write_is_queued() {
     let wal = wal_on_small_disk(entry(IDLE_GROUP, 1));
-    let last = append_until(&wal, |wal| wal.status().disk_full);
+    let last = append_until(&wal, |wal| wal.progress().disk_full);
     // The WAL reports a full disk as soon as it cannot preallocate the next segment, before any
     // write has to wait.
-    assert_eq!(wal.status().queued_bytes, 0);
+    assert_eq!(wal.progress().queued_bytes, 0);
     wal.assert_idle(); // No rewrite or deletion is pending either.
 
     wal.compact_through(BUSY_GROUP, last.index);
     wal.run_until_idle();
 
-    assert!(!wal.status().disk_full);
+    assert!(!wal.progress().disk_full);
     // The full disk held up to ten segments. Most of them must be gone.
     assert!(wal.status().segments <= 2, "{:?}", wal.status());
 }

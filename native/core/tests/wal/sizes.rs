@@ -96,7 +96,7 @@ fn fill_segments_with_entries_and_votes(wal: &TestWal) -> u64 {
         for term in terms.by_ref().take(3) {
             wal.submit_and_run_until_idle(hard_state(GROUP_1).term(term).vote_for(2));
         }
-        if wal.status().disk_full && !wal.is_durable(entry_seq) {
+        if wal.progress().disk_full && !wal.is_durable(entry_seq) {
             return entry_seq;
         }
     }

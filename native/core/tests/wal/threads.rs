@@ -68,7 +68,7 @@ impl ThreadedWal {
     }
 
     fn is_syncing(&self) -> bool {
-        let age_of_running_sync = self.wal.status().sync_pending_micros;
+        let age_of_running_sync = self.wal.progress().sync_pending_micros;
         age_of_running_sync > 0
     }
 }

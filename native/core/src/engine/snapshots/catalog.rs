@@ -2,18 +2,15 @@
 //! which can be deleted. A *hold* is a counted reference that protects a snapshot from deletion,
 //! for example while it is sent to a follower.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::files::{CREATING_SUFFIX, RECEIVING_SUFFIX, snapshot_dir_path};
-use super::log_base::key_range_of;
 use crate::engine::error::EngineError;
-use crate::engine::os_error::io_error;
+use crate::engine::os_error::{io_error, list_dir};
 use crate::snapshot::{
     Header, Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name,
 };
-use crate::store::KeyRange;
 use crate::sys::FileSystem;
 
 /// An unused snapshot is kept this long, in case another follower needs it.
@@ -36,11 +33,8 @@ pub struct SnapshotInfo {
     pub time: u64,
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: u64,
-    /// The log index of the entry that set `conf`.
-    pub conf_index: u64,
-    /// The group's encoded Raft configuration.
-    pub conf: Vec<u8>,
-    pub key_range: KeyRange,
+    /// The log index and the encoding of the group's Raft configuration, if one was saved.
+    pub conf: Option<(u64, Vec<u8>)>,
 }
 
 /// The complete snapshots, and the files waiting to be deleted. To *drop* a snapshot is to remove
@@ -72,11 +66,7 @@ impl Catalog {
         applied: &dyn Fn(u32) -> u64,
     ) -> Result<Catalog, EngineError> {
         let snapshot_dir = snapshot_dir_path(dir);
-        let names = match fs.list(&snapshot_dir) {
-            Ok(names) => names,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Catalog::default()),
-            Err(error) => return Err(io_error(&snapshot_dir, &error)),
-        };
+        let names = list_dir(fs, &snapshot_dir)?;
         let mut catalog = Catalog::default();
         for name in &names {
             let path = snapshot_dir.join(name);
@@ -250,9 +240,7 @@ impl SnapshotInfo {
             bytes: reader.bytes(),
             time: header.time,
             next_revision: header.next_revision,
-            conf_index: header.conf_index,
             conf: header.conf.clone(),
-            key_range: key_range_of(header),
         }
     }
 }

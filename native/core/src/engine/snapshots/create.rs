@@ -20,7 +20,7 @@ use crate::engine::data_dir::DataDir;
 use crate::engine::error::EngineError;
 use crate::engine::groups::Groups;
 use crate::engine::os_error::io_error;
-use crate::snapshot::{Header, Reader, SnapshotId, Writer, snapshot_name};
+use crate::snapshot::{Header, Reader, SnapshotId, SnapshotKind, Writer, snapshot_name};
 use crate::store::{Export, KeyRange, Store};
 
 pub(super) struct CreateTask {
@@ -89,7 +89,7 @@ impl Creator {
         purpose: Purpose,
         sequence: u64,
     ) -> Result<Option<Box<CreateTask>>, EngineError> {
-        let export = self.export(group, /* current state */ 0)?;
+        let export = self.export(group, None)?;
         let header = self.build_header(group, &export, sequence);
         let latest = self.snapshots.latest(group);
         let latest = latest.map(|reader| reader.header().index);
@@ -123,20 +123,20 @@ impl Creator {
     }
 
     /// Starts an export of the group's state in a cross-shard snapshot (a point-in-time view of
-    /// several shards), or of its applied state if `cross_shard_snapshot_id` is 0.
+    /// several shards), or of its applied state without `cross_shard_snapshot_id`.
     ///
     /// @throws ERAFT_BAD_REQUEST if the group has no state on this node
     pub(super) fn export(
         &self,
         group: u32,
-        cross_shard_snapshot_id: u64,
+        cross_shard_snapshot_id: Option<u64>,
     ) -> Result<Export, EngineError> {
-        if cross_shard_snapshot_id != 0 {
-            let export = self
+        if let Some(id) = cross_shard_snapshot_id {
+            return self
                 .store
                 .cross_shard
-                .export(cross_shard_snapshot_id, group);
-            return export.ok_or_else(backup_aborted);
+                .export(id, group)
+                .ok_or_else(backup_aborted);
         }
         let message = "cannot create a snapshot: the group has not applied any entries";
         let export = self.store.export(group);
@@ -148,14 +148,10 @@ impl Creator {
         // The position of the last applied entry: its index and term, its replicated timestamp, and
         // the revision, a per-group command counter.
         let applied = export.applied();
-        let (conf_index, conf) = self
-            .groups
-            .get_or_create(group)
-            .conf_at(applied.index)
-            .unwrap_or_default();
         // `system` is true if the range holds cluster metadata instead of client keys.
         let KeyRange { start, end, system } = export.key_range().clone();
         Header {
+            kind: SnapshotKind::Raft,
             // A hash of the cluster's name and initial members.
             bootstrap_id: self.bootstrap_id,
             cluster_id: applied.cluster_id,
@@ -168,13 +164,11 @@ impl Creator {
             unix_time: applied.real_time.unix_time,
             revision: applied.revision,
             next_revision: applied.revision + 1,
-            conf_index,
-            conf,
+            conf: self.groups.get_or_create(group).conf_at(applied.index),
             start,
             end,
             system,
         }
-        .with_created_at_ms(None)
     }
 
     /// Generates an id that is unique across nodes, restarts and snapshots. `mix` is a

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::data_dir::{DataDir, SNAPSHOT_DIR};
 use crate::engine::error::EngineError;
-use crate::engine::os_error::io_error;
+use crate::engine::os_error::{io_error, unless_missing};
 use crate::snapshot::{SnapshotKey, snapshot_key_from_name, snapshot_name};
 use crate::sys::FileSystem;
 
@@ -38,10 +38,8 @@ pub(in crate::engine) fn remove_snapshot_files(
     group: u32,
 ) -> Result<(), EngineError> {
     let snapshot_dir = snapshot_dir_path(dir);
-    let names = match fs.list(&snapshot_dir) {
-        Ok(names) => names,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error(&snapshot_dir, &error)),
+    let Some(names) = unless_missing(&snapshot_dir, fs.list(&snapshot_dir))? else {
+        return Ok(());
     };
     for name in names {
         // Strip the suffix that follows `.snap` in the name of an unfinished file.

@@ -20,33 +20,24 @@
 //!
 //! SAFETY: an older snapshot never replaces newer state.
 //! Claim:   the applied index never decreases.
-//! Why:     `prepare` rejects an index that is already executed, and the check is repeated once
-//!          apply is suspended.
+//! Why:     `prepare_install` rejects an index that is already executed, and the check is repeated
+//!          once apply is suspended.
 //! Tested:  tests/engine/install_failures.rs:
 //!          `a_snapshot_not_newer_than_the_applied_index_is_rejected`,
 //!          `a_snapshot_is_rejected_if_the_applied_index_reaches_it_during_verification`.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::files::snapshot_path;
 use super::log_base::{applied_position_of, key_range_of, submit_log_base};
-use super::manager::{SnapshotManager, is_unreadable};
-use super::task::{StepOutcome, retry_if_disk_full};
-use crate::engine::apply_queue::ApplyQueue;
+use super::manager::is_unreadable;
+use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
 use crate::engine::cause::Cause;
-use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::groups::Groups;
-use crate::engine::health::Health;
-use crate::engine::maintenance::MaintenanceScheduler;
-use crate::engine::os_error;
-use crate::engine::reserve::DiskSpace;
-use crate::engine::split::SplitChildren;
+use crate::engine::os_error::node_stopped;
 use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
-use crate::store::{LogBase, StagedState, Store, is_valid_row};
-use crate::wal::Wal;
+use crate::store::{LogBase, StagedState, is_valid_row};
 
 pub(super) struct InstallTask {
     group: u32,
@@ -81,26 +72,11 @@ impl InstallTask {
     }
 }
 
-/// Runs the stages of snapshot installs.
-pub(crate) struct Installer {
-    pub dir: DataDir,
-    pub store: Arc<Store>,
-    pub wal: Arc<Wal>,
-    pub groups: Arc<Groups>,
-    pub snapshots: Arc<SnapshotManager>,
-    pub apply_queue: Arc<ApplyQueue>,
-    pub split_children: Arc<SplitChildren>,
-    pub maintenance: Arc<MaintenanceScheduler>,
-    pub disk_space: Arc<DiskSpace>,
-    pub health: Arc<Health>,
-    pub bootstrap_id: [u8; 16],
-}
-
-impl Installer {
+impl ReplicaLifecycle {
     /// Prepares the install of the received snapshot `key`, which is (group, index, term). `conf`,
     /// if given, is a log index and an encoded Raft configuration that replace those in the
     /// snapshot.
-    pub(super) fn prepare(
+    pub(super) fn prepare_install(
         &self,
         key: SnapshotKey,
         conf: Option<(u64, Vec<u8>)>,
@@ -111,9 +87,8 @@ impl Installer {
         let reader = Reader::open_single(self.dir.fs(), &path)
             .map_err(|error| self.handle_read_error(key, error))?;
         let header = reader.header();
-        let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
-        let (conf_index, conf_bytes) = &conf;
-        if conf_bytes.len() > CONF_BYTES_MAX || *conf_index > index {
+        let conf = conf.or_else(|| header.conf.clone());
+        if matches!(&conf, Some((at, bytes)) if bytes.len() > CONF_BYTES_MAX || *at > index) {
             return Err(EngineError::bad_request(
                 "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
             ));
@@ -162,7 +137,7 @@ impl Installer {
 
     /// Runs the current stage. Returns `None` when the install is complete. An error ends the
     /// install.
-    pub(super) fn advance(
+    pub(super) fn advance_install(
         &self,
         task: &mut InstallTask,
     ) -> Result<Option<StepOutcome>, EngineError> {
@@ -215,10 +190,9 @@ impl Installer {
             Stage::Activate => {
                 let header = reader.header();
                 let (key_range, applied) = (key_range_of(header), applied_position_of(header));
-                let encoded_base = base.encode();
                 let activated =
                     self.store
-                        .install_state(group, staged, key_range, applied, &encoded_base);
+                        .install_state(group, staged, key_range, applied, Some(base));
                 if let Err(error) = activated {
                     return retry_if_disk_full(&self.disk_space, error);
                 }
@@ -228,12 +202,7 @@ impl Installer {
                 self.split_children.start_and_report()?;
                 Stage::RebaseLog
             }
-            Stage::RebaseLog => {
-                let wal_seq = submit_log_base(&self.wal, group, base);
-                Stage::AwaitLogDurable(
-                    wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
-                )
-            }
+            Stage::RebaseLog => Stage::AwaitLogDurable(submit_log_base(&self.wal, group, base)?),
             Stage::AwaitLogDurable(wal_seq) => {
                 if self.wal.durable_seq() < *wal_seq {
                     self.health.check_healthy()?;
@@ -255,7 +224,7 @@ impl Installer {
         let log = self.wal.group(group);
         self.groups.get_or_create(group).reset_to_snapshot(
             &applied_position_of(header),
-            base.conf(),
+            base.conf.clone(),
             log.map_or(0, |log| log.last_index),
         );
         // The writes have succeeded, so clear any disk-full state.
@@ -268,8 +237,8 @@ impl Installer {
         self.groups.apply_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Ends an install for which `advance` has failed.
-    pub(super) fn abort(&self, task: InstallTask, error: &EngineError) {
+    /// Ends an install for which `advance_install` has failed.
+    pub(super) fn abort_install(&self, task: InstallTask, error: EngineError) {
         self.apply_queue.resume(task.group);
         match task.stage {
             Stage::LoadRows { .. } | Stage::SuspendApply => {
@@ -308,19 +277,8 @@ fn check_header(
     Ok(())
 }
 
-fn install_error(base: &LogBase, error: &EngineError) -> EngineError {
-    EngineError::detailed(
-        ErrorCode::Failed,
-        &format!(
-            "cannot install the snapshot at index {}; this node has stopped",
-            base.index
-        ),
-        &error.message,
-        &format!(
-            "{}; the install resumes at startup",
-            os_error::restart_remedy(&error.message)
-        ),
-        "the replica has either its previous state or the snapshot's",
-    )
-    .with_cause(Cause::SnapshotInstallFailed)
+fn install_error(base: &LogBase, error: EngineError) -> EngineError {
+    let action = format!("install the snapshot at index {}", base.index);
+    let data_impact = "the replica has its old or its new state; the install resumes at startup";
+    node_stopped(&action, error, data_impact).with_cause(Cause::SnapshotInstallFailed)
 }

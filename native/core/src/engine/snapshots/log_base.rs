@@ -2,7 +2,7 @@
 //! snapshot install or a shard split. The store (RocksDB) saves the base together with the group's
 //! new state, so that a rebase which a crash has interrupted can be completed at startup.
 
-use crate::engine::error::{EngineError, ErrorCode};
+use crate::engine::error::EngineError;
 use crate::snapshot::Header;
 use crate::store::{AppliedPosition, KeyRange, LogBase, RealTime, Store};
 use crate::wal::{Batch, GroupState, HardState, Wal, WalError};
@@ -14,7 +14,7 @@ pub(in crate::engine) fn submit_log_base(
     group: u32,
     base: &LogBase,
 ) -> Result<u64, WalError> {
-    let conf = base.conf();
+    let conf = base.conf.clone();
     // `time` and `next_revision` are the starting values of the log's replicated clock and revision
     // counter.
     wal.rebase(
@@ -42,12 +42,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
     wait_durable: &dyn Fn(Result<u64, WalError>) -> Result<(), EngineError>,
 ) -> Result<bool, EngineError> {
     let mut changed = false;
-    for (group, encoded_base) in store.pending_log_bases()? {
-        let base = LogBase::decode(&encoded_base).ok_or_else(|| {
-            let message =
-                format!("cannot decode the log base that the store saved for group {group}");
-            EngineError::new(ErrorCode::DataDamaged, message)
-        })?;
+    for (group, base) in store.pending_log_bases()? {
         let log = logs.iter().find(|log| log.group == group);
         let is_log_before_base = log.is_none_or(|log| log.compacted_index < base.index);
         if is_log_before_base && store.applied(group).index <= base.index {
@@ -57,7 +52,7 @@ pub(in crate::engine) fn apply_pending_log_bases(
             if log.is_none_or(|log| log.hard_state.term < base.term) {
                 let state = HardState {
                     term: base.term,
-                    vote: 0, // no vote
+                    vote: None,
                     commit: base.index,
                 };
                 wait_durable(wal.submit(Batch {

@@ -25,10 +25,10 @@ pub enum SnapshotRequest {
     AdvanceDigest(IncrementalDigest),
     /// Opens a stream of the group's state for a backup. The state is read from the given
     /// cross-shard snapshot (a point-in-time view of several shards), or is the current applied
-    /// state if `cross_shard_snapshot_id` is 0.
+    /// state without `cross_shard_snapshot_id`.
     OpenStream {
         group: u32,
-        cross_shard_snapshot_id: u64,
+        cross_shard_snapshot_id: Option<u64>,
         content: StreamContent,
     },
     /// Reads the next bytes of a stream.
@@ -76,7 +76,7 @@ pub(crate) enum Job {
 /// The snapshot state that the snapshot thread shares with other threads.
 pub(crate) struct SnapshotManager {
     dir: DataDir,
-    jobs: Arc<JobQueue<Job>>,
+    pub(super) jobs: Arc<JobQueue<Job>>,
     catalog: Mutex<Catalog>,
     /// For each group that is receiving a snapshot: the snapshot's last log index, and the path of
     /// its partial file.

@@ -30,5 +30,5 @@ pub(super) mod manager;
 pub(super) mod receive;
 pub(super) mod remove;
 pub(super) mod stream;
-mod task;
+pub(super) mod task;
 pub(super) mod worker;

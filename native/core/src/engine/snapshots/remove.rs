@@ -2,24 +2,11 @@
 //! The removal runs as a task of the snapshot thread, so that it cannot overlap with a snapshot
 //! install. `store/store.rs` explains the order of the steps.
 
-use std::sync::Arc;
-
 use super::files::remove_snapshot_files;
-use super::manager::SnapshotManager;
 use super::receive::Receivers;
-use super::task::{StepOutcome, retry_if_disk_full};
-use crate::engine::apply_queue::ApplyQueue;
-use crate::engine::data_dir::DataDir;
-use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::groups::Groups;
-use crate::engine::health::Health;
-use crate::engine::incarnations::IncarnationsFile;
-use crate::engine::maintenance::MaintenanceScheduler;
-use crate::engine::os_error;
-use crate::engine::reserve::DiskSpace;
-use crate::engine::split::SplitChildren;
-use crate::store::Store;
-use crate::wal::Wal;
+use super::task::{ReplicaLifecycle, StepOutcome, retry_if_disk_full};
+use crate::engine::error::EngineError;
+use crate::engine::os_error::node_stopped;
 
 pub(super) struct RemoveTask {
     pub(super) group: u32,
@@ -53,24 +40,9 @@ impl RemoveTask {
     }
 }
 
-/// Runs the stages of replica removals.
-pub(crate) struct Remover {
-    pub dir: DataDir,
-    pub store: Arc<Store>,
-    pub wal: Arc<Wal>,
-    pub groups: Arc<Groups>,
-    pub snapshots: Arc<SnapshotManager>,
-    pub apply_queue: Arc<ApplyQueue>,
-    pub split_children: Arc<SplitChildren>,
-    pub maintenance: Arc<MaintenanceScheduler>,
-    pub disk_space: Arc<DiskSpace>,
-    pub health: Arc<Health>,
-    pub incarnations: Arc<IncarnationsFile>,
-}
-
-impl Remover {
+impl ReplicaLifecycle {
     /// Runs the current stage. Returns `None` when the removal is complete.
-    pub(super) fn advance(
+    pub(super) fn advance_removal(
         &self,
         receivers: &mut Receivers,
         task: &mut RemoveTask,
@@ -95,12 +67,7 @@ impl Remover {
                 self.split_children.start_and_report()?;
                 Stage::RemoveLog
             }
-            Stage::RemoveLog => {
-                let wal_seq = self.wal.remove_group(group);
-                Stage::AwaitLogDurable(
-                    wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
-                )
-            }
+            Stage::RemoveLog => Stage::AwaitLogDurable(self.wal.remove_group(group)?),
             Stage::AwaitLogDurable(wal_seq) if self.wal.durable_seq() < wal_seq => {
                 self.health.check_healthy()?;
                 return Ok(Some(StepOutcome::RetryLater));
@@ -108,9 +75,7 @@ impl Remover {
             Stage::AwaitLogDurable(_) => {
                 // A removed log needs no repair, so clear both marks that it may have lost entries:
                 // WAL corruption, and the suspicion that the data directory is an older copy.
-                self.wal
-                    .clear_removed_group_damage(group)
-                    .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
+                self.wal.clear_removed_group_damage(group)?;
                 self.incarnations.clear_rollback_suspicion(group)?;
                 // Again, because a snapshot may have been received since the first stage.
                 self.drop_snapshots(receivers, group)?;
@@ -139,21 +104,10 @@ impl Remover {
         remove_snapshot_files(self.dir.fs(), self.dir.path(), group)
     }
 
-    /// Stops the engine after `advance` has failed.
-    pub(super) fn abort(&self, task: RemoveTask, error: &EngineError) {
-        self.health.fail(removal_error(task.group, error));
+    /// Stops the engine after `advance_removal` has failed.
+    pub(super) fn abort_removal(&self, task: RemoveTask, error: EngineError) {
+        let action = format!("remove the replica of group {}", task.group);
+        let data_impact = "the other replicas have the data, and the removal resumes at startup";
+        self.health.fail(node_stopped(&action, error, data_impact));
     }
-}
-
-fn removal_error(group: u32, error: &EngineError) -> EngineError {
-    EngineError::detailed(
-        ErrorCode::Failed,
-        &format!("cannot remove the replica of group {group}; this node has stopped"),
-        &error.message,
-        &format!(
-            "{}; the removal resumes at startup",
-            os_error::restart_remedy(&error.message)
-        ),
-        "the group's other replicas have its data",
-    )
 }

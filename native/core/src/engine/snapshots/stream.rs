@@ -15,7 +15,7 @@ use std::sync::Arc;
 use crate::bytes::u64_at;
 use crate::engine::completions::CompletionQueues;
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::snapshot::{Encoder, Header};
+use crate::snapshot::{Encoder, Header, SnapshotKind};
 use crate::store::{Export, IncrementExport, Predecessor, backup_position};
 
 /// Maximum number of open streams. Each one keeps RocksDB from discarding overwritten data.
@@ -71,18 +71,23 @@ fn begin(
     export: Export,
     out: &mut Vec<u8>,
 ) -> Result<Option<(RowSource, Encoder)>, EngineError> {
-    let (rows, time_ms) = match content {
-        StreamContent::Snapshot => (RowSource::All(export), None),
-        StreamContent::FullBackup { time_ms } => {
-            (RowSource::All(export.without_change_log()), Some(time_ms))
-        }
-        StreamContent::IncrementalBackup { time_ms, since } => {
-            let changes = IncrementExport::new(export.into_snapshot(), since)?;
-            (RowSource::Changed(changes), Some(time_ms))
-        }
+    let (rows, kind) = match content {
+        StreamContent::Snapshot => (RowSource::All(export), SnapshotKind::Raft),
+        StreamContent::FullBackup { time_ms } => (
+            RowSource::All(export.without_change_log()),
+            SnapshotKind::FullBackup {
+                created_at_ms: time_ms,
+            },
+        ),
+        StreamContent::IncrementalBackup { time_ms, since } => (
+            RowSource::Changed(IncrementExport::new(export.into_snapshot(), since)?),
+            SnapshotKind::IncrementalBackup {
+                created_at_ms: time_ms,
+            },
+        ),
         StreamContent::Position => {
             let (at, is_recording) = backup_position(&export.into_snapshot())?;
-            out.extend(header.cluster_id);
+            out.extend(header.cluster_id.unwrap_or_default());
             out.extend(
                 [at.index, at.change_log, at.idempotency_queue]
                     .map(u64::to_le_bytes)
@@ -92,7 +97,7 @@ fn begin(
             return Ok(None);
         }
     };
-    let encoder = Encoder::begin(&header.with_created_at_ms(time_ms), out)?;
+    let encoder = Encoder::begin(&Header { kind, ..header }, out)?;
     Ok(Some((rows, encoder)))
 }
 

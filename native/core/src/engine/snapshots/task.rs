@@ -1,8 +1,36 @@
-//! What the long-running tasks of the snapshot thread report after each step.
+//! What the long-running tasks of the snapshot thread use, and what they report after each step.
 
+use std::sync::Arc;
+
+use super::manager::SnapshotManager;
+use crate::engine::apply_queue::ApplyQueue;
+use crate::engine::data_dir::DataDir;
 use crate::engine::error::{EngineError, ErrorCode};
+use crate::engine::groups::Groups;
+use crate::engine::health::Health;
+use crate::engine::incarnations::IncarnationsFile;
+use crate::engine::maintenance::MaintenanceScheduler;
 use crate::engine::reserve::DiskSpace;
-use crate::store::StoreError;
+use crate::engine::split::SplitChildren;
+use crate::store::{Store, StoreError};
+use crate::wal::Wal;
+
+/// Replaces a replica's state and log as a whole: with a snapshot (`install.rs`), or with nothing
+/// (`remove.rs`). Both suspend apply, change the store, and then change the log.
+pub(crate) struct ReplicaLifecycle {
+    pub dir: DataDir,
+    pub store: Arc<Store>,
+    pub wal: Arc<Wal>,
+    pub groups: Arc<Groups>,
+    pub snapshots: Arc<SnapshotManager>,
+    pub apply_queue: Arc<ApplyQueue>,
+    pub split_children: Arc<SplitChildren>,
+    pub maintenance: Arc<MaintenanceScheduler>,
+    pub disk_space: Arc<DiskSpace>,
+    pub health: Arc<Health>,
+    pub incarnations: Arc<IncarnationsFile>,
+    pub bootstrap_id: [u8; 16],
+}
 
 /// The outcome of one step of the worker.
 pub(super) enum StepOutcome {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::create::{CreateTask, Creator, Purpose};
-use super::install::{InstallTask, Installer};
+use super::install::InstallTask;
 use super::manager::{Job, SnapshotManager, SnapshotRequest};
 use super::receive::Receivers;
-use super::remove::{RemoveTask, Remover};
+use super::remove::RemoveTask;
 use super::stream::{StreamContent, Streams};
-use super::task::{StepOutcome, busy_error};
+use super::task::{ReplicaLifecycle, StepOutcome, busy_error};
 use crate::engine::completions::{CompletionQueues, Responder};
 use crate::engine::error::EngineError;
 use crate::engine::health::Health;
@@ -56,8 +56,7 @@ pub(crate) struct SnapshotWorker {
     snapshots: Arc<SnapshotManager>,
     health: Arc<Health>,
     creator: Creator,
-    installer: Installer,
-    remover: Remover,
+    lifecycle: ReplicaLifecycle,
     receivers: Receivers,
     streams: Streams,
     /// At most one task per group, in round-robin order.
@@ -70,22 +69,13 @@ pub(crate) struct SnapshotWorker {
 }
 
 impl SnapshotWorker {
-    pub fn new(
-        jobs: Arc<JobQueue<Job>>,
-        snapshots: Arc<SnapshotManager>,
-        health: Arc<Health>,
-        creator: Creator,
-        installer: Installer,
-        remover: Remover,
-        receivers: Receivers,
-    ) -> Self {
+    pub fn new(creator: Creator, lifecycle: ReplicaLifecycle, receivers: Receivers) -> Self {
         Self {
-            jobs,
-            snapshots,
-            health,
+            jobs: lifecycle.snapshots.jobs.clone(),
+            snapshots: lifecycle.snapshots.clone(),
+            health: lifecycle.health.clone(),
             creator,
-            installer,
-            remover,
+            lifecycle,
             receivers,
             started_count: 0,
             last_job_was_stream_read: false,
@@ -185,17 +175,20 @@ impl SnapshotWorker {
                 }
                 return StepOutcome::Progress;
             }
-            Task::Install(mut task) => match self.installer.advance(&mut task) {
+            Task::Install(mut task) => match self.lifecycle.advance_install(&mut task) {
                 Ok(outcome) => Ok(outcome.zip(Some(Task::Install(task)))),
                 Err(error) => {
-                    self.installer.abort(*task, &error);
+                    self.lifecycle.abort_install(*task, error.clone());
                     Err(error)
                 }
             },
-            Task::Remove(mut task) => match self.remover.advance(&mut self.receivers, &mut task) {
+            Task::Remove(mut task) => match self
+                .lifecycle
+                .advance_removal(&mut self.receivers, &mut task)
+            {
                 Ok(outcome) => Ok(outcome.zip(Some(Task::Remove(task)))),
                 Err(error) => {
-                    self.remover.abort(task, &error);
+                    self.lifecycle.abort_removal(task, error.clone());
                     Err(error)
                 }
             },
@@ -296,7 +289,7 @@ impl SnapshotWorker {
     ) -> Result<Task, EngineError> {
         let (group, ..) = key;
         self.reject_if_replacing_state(group)?;
-        let task = self.installer.prepare(key, conf)?;
+        let task = self.lifecycle.prepare_install(key, conf)?;
         // A snapshot that is being created would be older than the installed state.
         self.cancel_create(group, "by a snapshot install");
         Ok(Task::Install(Box::new(task)))
@@ -312,11 +305,13 @@ impl SnapshotWorker {
     fn open_stream(
         &mut self,
         group: u32,
-        cross_shard_snapshot_id: u64,
+        cross_shard_snapshot_id: Option<u64>,
         content: StreamContent,
         completions: &Arc<CompletionQueues>,
     ) -> Result<u32, EngineError> {
-        if cross_shard_snapshot_id == 0 && matches!(self.task_of(group), Some(Task::Install(_))) {
+        if cross_shard_snapshot_id.is_none()
+            && matches!(self.task_of(group), Some(Task::Install(_)))
+        {
             return Err(busy_error("a snapshot is being installed"));
         }
         if self.streams.is_full() {

@@ -22,6 +22,7 @@ use super::sessions::{
 };
 use super::staged_data::StagedData;
 use super::stored_rows::StoredRows;
+use crate::bytes::nonzero;
 use crate::command::{BatchView, Idempotency, batches, parse_batch};
 use crate::panics::catch_panic;
 use crate::record::{Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP, KIND_SPLIT, RecordView};
@@ -224,8 +225,8 @@ impl<'a> Executor<'a> {
         let batch_count = match header.kind {
             // The first no-op entry of a log carries the cluster id. The ids in later ones are
             // ignored.
-            KIND_NOOP if cluster_id == [0; 16] => {
-                cluster_id = record.payload().first_chunk().copied().unwrap_or_default();
+            KIND_NOOP if cluster_id.is_none() => {
+                cluster_id = record.payload().first_chunk().copied().and_then(nonzero);
                 0
             }
             KIND_NOOP | KIND_CONF => 0,
@@ -271,7 +272,7 @@ impl<'a> Executor<'a> {
                 log_time: time,
                 downtime: real_time.downtime,
             },
-            unix_time: real_time.unix_time,
+            unix_time: real_time.unix_time.unwrap_or_default(),
             first_write: self.state.overlay.writes().len(),
             change_log_bytes: 0,
             scripts: DiscountedScripts::default(),
@@ -495,7 +496,7 @@ impl<'a> Executor<'a> {
                 record_bytes: &mut self.record.change_log_bytes,
                 log_time: self.record.clock.log_time,
                 no_slowdown: self.mode.no_slowdown,
-                cluster_id: state.applied.cluster_id,
+                cluster_id: state.applied.cluster_id.unwrap_or_default(),
                 group: self.group,
                 key_range,
             },

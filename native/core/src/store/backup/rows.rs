@@ -10,8 +10,7 @@ use crate::store::db::keys::{
 use crate::store::is_valid_row;
 use crate::store::watch::change_log::{CHANGE_HEADER_BYTES, Change, change};
 
-/// The first byte of each key in an incremental backup. No row of the store has this kind, so it
-/// tells an incremental backup from a full one.
+/// The first byte of each key in an incremental backup. No row of the store has this kind.
 pub const KIND_INCREMENT: u8 = 5;
 
 pub(super) mod row_type {
@@ -31,7 +30,8 @@ pub(super) fn row_key(sequence: u64, row_type: u8, store_key: &[u8]) -> Vec<u8> 
     .concat()
 }
 
-/// Where a group was at a restore point. All zeros for a group that did not exist yet.
+/// Where a group was at a restore point. A group that a split has created since then is read from
+/// the beginning, which is the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BackupPosition {
     pub index: u64,

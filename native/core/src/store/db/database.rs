@@ -24,7 +24,7 @@ use crate::sys;
 use crate::sys::{FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/internals/log-format.md.
-pub const FORMAT_VERSION: u32 = 8;
+pub const FORMAT_VERSION: u32 = 9;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
 const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
@@ -420,18 +420,22 @@ fn check_identity(db: &DB, identity: &[u8]) -> Result<bool, StoreError> {
     }
 }
 
-/// A raw RocksDB key and value.
-type StoredRow = (Vec<u8>, Vec<u8>);
-
-/// Returns all metadata rows of the store and its groups. The keys include their prefix.
-pub(in crate::store) fn read_metadata_rows(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
+/// Returns one kind of metadata row for each group that has it. `parse_key` returns the group of a
+/// key of that kind.
+pub(in crate::store) fn read_group_rows<T>(
+    db: &DB,
+    parse_key: fn(&[u8]) -> Option<u32>,
+    decode: fn(&[u8]) -> Result<T, StoreError>,
+) -> Result<Vec<(u32, T)>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_range(PrefixRange(&METADATA_PREFIX[..]));
     let mut found = Vec::new();
     let mut rows = db.raw_iterator_opt(options);
     rows.seek_to_first();
     while let Some((key, value)) = rows.item() {
-        found.push((key.to_vec(), value.to_vec()));
+        if let Some(group) = parse_key(key) {
+            found.push((group, decode(value)?));
+        }
         rows.next();
     }
     rows.status()?;

@@ -147,7 +147,10 @@ fn consume_failure(failures_left: &AtomicU32) -> Result<(), StoreError> {
         failures_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
     if consumed.is_ok() {
         let reason = "injected I/O error".to_owned();
-        return Err(StoreError::Io { reason });
+        return Err(StoreError::Io {
+            reason,
+            errno: None,
+        });
     }
     Ok(())
 }

@@ -17,6 +17,7 @@
 //!          other command (ts/multiraft/log/proposals.ts).
 //! Tested:  tests/store/downtime.rs; test/sim/scenarios/downtime.test.ts
 
+use crate::bytes::nonzero;
 use crate::command::NUMBER_MAX;
 use crate::record::{KIND_NOOP, RecordView};
 use crate::store::db::keys::{NEVER, split_u64};
@@ -33,8 +34,8 @@ const LOCK_EXPIRY_BASE: u64 = 3 << 62;
 pub struct RealTime {
     /// The total real time that log time has missed.
     pub downtime: u64,
-    /// An upper bound of the Unix time at the last record. Zero if none is known.
-    pub unix_time: u64,
+    /// An upper bound of the Unix time at the last record, if one is known.
+    pub unix_time: Option<u64>,
 }
 
 /// Returns the log time and the `RealTime` at `record`, given those at the previous record.
@@ -47,14 +48,13 @@ pub(in crate::store) fn time_at(
     // Log time never goes backwards, even if `header.time` does, so expired keys cannot
     // reappear.
     let time = header.time.min(TIME_MAX).max(previous_time);
-    if real_time.unix_time != 0 {
-        real_time.unix_time = TIME_MAX.min(real_time.unix_time + (time - previous_time));
-    }
+    let advance = |unix_time: u64| TIME_MAX.min(unix_time + (time - previous_time));
+    real_time.unix_time = real_time.unix_time.map(advance);
     if header.kind == KIND_NOOP
-        && let Some((earliest, latest)) = unix_time_bounds(record.payload())
+        && let Some([earliest, latest]) = unix_time_bounds(record.payload())
     {
-        if real_time.unix_time != 0 {
-            let missed = earliest.saturating_sub(real_time.unix_time);
+        if let (Some(earliest), Some(unix_time)) = (earliest, real_time.unix_time) {
+            let missed = earliest.saturating_sub(unix_time);
             real_time.downtime = TIME_MAX.min(real_time.downtime + missed);
         }
         real_time.unix_time = latest;
@@ -63,10 +63,10 @@ pub(in crate::store) fn time_at(
 }
 
 /// Reads the payload of a no-op record: `| cluster id, 16 bytes | earliest u64 | latest u64 |`.
-fn unix_time_bounds(payload: &[u8]) -> Option<(u64, u64)> {
+fn unix_time_bounds(payload: &[u8]) -> Option<[Option<u64>; 2]> {
     let (earliest, rest) = split_u64(payload.get(16..)?)?;
     let (latest, _) = split_u64(rest)?;
-    Some((earliest.min(TIME_MAX), latest.min(TIME_MAX)))
+    Some([earliest, latest].map(|time| nonzero(time.min(TIME_MAX))))
 }
 
 /// The readings of a group's clocks at one record.

@@ -4,8 +4,8 @@
 use rocksdb::DB;
 
 use super::descriptor::RangeDescriptor;
-use crate::bytes::{u32_at, u64_at};
-use crate::store::db::database::read_metadata_rows;
+use crate::bytes::{nonzero, u32_at, u64_at};
+use crate::store::db::database::read_group_rows;
 use crate::store::db::keys::{parse_state_key, parse_tombstone_key, state_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::{AppliedPosition, KeyRange, RealTime, StoreError};
@@ -93,9 +93,15 @@ pub(in crate::store) fn encode_applied(applied: AppliedPosition) -> [u8; 64] {
     for (index, number) in numbers.into_iter().enumerate() {
         value[index * 8..index * 8 + 8].copy_from_slice(&number.to_le_bytes());
     }
-    value[32..48].copy_from_slice(&applied.cluster_id);
+    value[32..48].copy_from_slice(&applied.cluster_id.unwrap_or_default());
     value[48..56].copy_from_slice(&applied.real_time.downtime.to_le_bytes());
-    value[56..].copy_from_slice(&applied.real_time.unix_time.to_le_bytes());
+    value[56..].copy_from_slice(
+        &applied
+            .real_time
+            .unix_time
+            .unwrap_or_default()
+            .to_le_bytes(),
+    );
     value
 }
 
@@ -106,19 +112,16 @@ fn decode_applied(value: &[u8]) -> AppliedPosition {
         time: u64_at(value, 16),
         real_time: RealTime {
             downtime: u64_at(value, 48),
-            unix_time: u64_at(value, 56),
+            unix_time: nonzero(u64_at(value, 56)),
         },
         revision: u64_at(value, 24),
-        cluster_id: value[32..48].try_into().expect("16 bytes"),
+        cluster_id: nonzero(value[32..48].try_into().expect("16 bytes")),
     }
 }
 
 /// Returns the id and state of every group in the store.
 pub(in crate::store) fn read_group_states(db: &DB) -> Result<Vec<(u32, GroupState)>, StoreError> {
-    let rows = read_metadata_rows(db)?.into_iter();
-    let groups =
-        rows.filter_map(|(key, value)| Some((parse_state_key(&key)?, GroupState::decode(&value))));
-    groups.map(|(group, state)| Ok((group, state?))).collect()
+    read_group_rows(db, parse_state_key, GroupState::decode)
 }
 
 /// Records that a group's replicas with ids up to `replica_id` were removed from this node, so that
@@ -152,12 +155,7 @@ impl Tombstone {
 }
 
 pub(in crate::store) fn read_tombstones(db: &DB) -> Result<Vec<(u32, Tombstone)>, StoreError> {
-    let rows = read_metadata_rows(db)?.into_iter();
-    let found = rows
-        .filter_map(|(key, value)| Some((parse_tombstone_key(&key)?, Tombstone::decode(&value))));
-    found
-        .map(|(group, tombstone)| Ok((group, tombstone?)))
-        .collect()
+    read_group_rows(db, parse_tombstone_key, Tombstone::decode)
 }
 
 /// Adds the row with a group's `GroupState` to `batch`.

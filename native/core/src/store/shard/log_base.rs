@@ -26,39 +26,37 @@ pub struct LogBase {
     pub time: u64,
     /// The revision of the first command after that entry. Revisions number a group's commands.
     pub next_revision: u64,
-    /// The log index at which `conf` took effect.
-    pub conf_index: u64,
-    /// The group's membership configuration, encoded. Empty if the group has none.
-    pub conf: Vec<u8>,
+    /// The log index and the encoding of the group's Raft configuration, if it has one.
+    pub conf: Option<(u64, Vec<u8>)>,
 }
 
 impl LogBase {
     /// Returns the base of a log that begins directly after `applied`.
-    pub fn after(applied: &AppliedPosition, (conf_index, conf): (u64, Vec<u8>)) -> LogBase {
+    pub fn after(applied: &AppliedPosition, conf: Option<(u64, Vec<u8>)>) -> LogBase {
         LogBase {
             index: applied.index,
             term: applied.term,
             time: applied.time,
             next_revision: applied.revision + 1,
-            conf_index,
             conf,
         }
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT_VERSION];
+        let (conf_index, conf) = self.conf.clone().unwrap_or_default();
         let numbers = [
             self.index,
             self.term,
             self.time,
             self.next_revision,
-            self.conf_index,
+            conf_index,
         ];
-        for number in numbers {
-            out.extend_from_slice(&number.to_le_bytes());
-        }
-        out.extend_from_slice(&self.conf);
-        out
+        [
+            vec![FORMAT_VERSION],
+            numbers.map(u64::to_le_bytes).concat(),
+            conf,
+        ]
+        .concat()
     }
 
     /// Returns `None` if `bytes` is too short or has an unknown version.
@@ -69,13 +67,7 @@ impl LogBase {
             term: u64_at(fixed, 9),
             time: u64_at(fixed, 17),
             next_revision: u64_at(fixed, 25),
-            conf_index: u64_at(fixed, 33),
-            conf: conf.to_vec(),
+            conf: (!conf.is_empty()).then(|| (u64_at(fixed, 33), conf.to_vec())),
         })
-    }
-
-    /// Returns the configuration's index and bytes, or `None` if the group has no configuration.
-    pub fn conf(&self) -> Option<(u64, Vec<u8>)> {
-        (!self.conf.is_empty()).then(|| (self.conf_index, self.conf.clone()))
     }
 }

@@ -150,16 +150,13 @@ pub(in crate::store) fn merge_rows(
         .reduce(AppliedPosition::max_with)
         .unwrap_or_default();
     // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
-    // leader credits the time since then. With a Unix time of zero, it credits nothing.
+    // leader credits the time since then. Without a Unix time, it credits nothing.
     let latest_unix_time = applied.real_time.unix_time;
     let with_ttls = groups.iter().filter(|group| has_ttls(**group));
-    let unix_times = with_ttls.map(|group| published.applied(*group).real_time.unix_time);
+    let unix_times = with_ttls.filter_map(|group| published.applied(*group).real_time.unix_time);
     applied.real_time.unix_time = match deadlines {
-        Deadlines::Absolute => unix_times
-            .filter(|time| *time != 0)
-            .min()
-            .unwrap_or(latest_unix_time),
-        Deadlines::Remaining => 0,
+        Deadlines::Absolute => unix_times.min().or(latest_unix_time),
+        Deadlines::Remaining => None,
     };
     let shards = shards_in_order(published);
     for (index, (shard, key_range)) in shards.iter().enumerate() {
@@ -179,13 +176,12 @@ pub(in crate::store) fn merge_rows(
         resolve_txn_locks_offline(database, published, *shard, owns_key)?;
         let position = published.applied(*shard);
         // A shard whose last record is later has already counted a part of that credit.
-        let counted_ms = match (deadlines, position.real_time.unix_time) {
-            (Deadlines::Remaining, _) => 0,
-            (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
-            (Deadlines::Absolute, unix_time) => {
-                unix_time.saturating_sub(applied.real_time.unix_time)
-            }
-        };
+        let counted_ms = position
+            .real_time
+            .unix_time
+            .or(latest_unix_time)
+            .zip(applied.real_time.unix_time)
+            .map_or(0, |(own, merged)| own.saturating_sub(merged));
         let ttl_shift_ms = applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
         let lock_shift_ms = applied.time - position.time;
         let snapshot = published.snapshot(*shard)?;

@@ -13,8 +13,8 @@ pub struct AppliedPosition {
     pub real_time: RealTime,
     /// Counts the group's commands, as in etcd.
     pub revision: u64,
-    /// All zeros until the log's first no-op entry, which carries the id, is applied.
-    pub cluster_id: [u8; 16],
+    /// `None` until the log's first no-op entry, which carries the id, is applied.
+    pub cluster_id: Option<[u8; 16]>,
 }
 
 impl AppliedPosition {

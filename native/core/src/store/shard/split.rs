@@ -47,13 +47,19 @@ pub struct SplitChild {
     pub conf: Vec<u8>,
 }
 
+impl SplitChild {
+    /// Returns the start of the child's log. Its configuration takes effect at the split record.
+    pub fn log_base(&self) -> LogBase {
+        LogBase::after(&self.applied, Some((self.applied.index, self.conf.clone())))
+    }
+}
+
 /// The destination of the keys that the parent gives up.
 pub(in crate::store) enum SplitOff {
     /// The keys form a new group on this node.
     NewGroup(Arc<RangeDescriptor>, SplitChild),
     /// This node already has, or once had, a replica of the child. The parent's copy of the child's
-    /// rows is deleted: a range of data rows and a range of expiry timer rows, both in this
-    /// keyspace.
+    /// rows is deleted: the ranges of its data, timer and page rows in this keyspace.
     Discarded(Keyspace, [RowRange; 3]),
 }
 
@@ -141,7 +147,5 @@ pub(in crate::store) fn put_split_child(
     descriptor
         .txn_locks
         .write_diff(&TxnLocks::default(), descriptor.group_keyspace.id(), batch);
-    let conf_index = child.applied.index;
-    let log_base = LogBase::after(&child.applied, (conf_index, child.conf.clone())).encode();
-    batch.put_metadata(&log_base_key(child.group), &log_base);
+    batch.put_metadata(&log_base_key(child.group), &child.log_base().encode());
 }

@@ -1,0 +1,34 @@
+// The outcomes of synchronous reads. The addon returns each as one number, `4 * field + tag`, because creating an object
+// through Node-API would cost more than the call (native/binding/src/convert.rs). Only this file decodes those numbers.
+
+/** The outcome of a call that writes to the caller's buffer. If that is too small, the call has done nothing. */
+export type Output =
+  | { readonly kind: 'written'; readonly bytes: number }
+  | { readonly kind: 'tooSmall'; readonly bytesNeeded: number };
+
+/** The outcome of a read from memory. After a `miss`, the data must be read in the ordinary way. */
+export type Lookup = Output | { readonly kind: 'absent' } | { readonly kind: 'miss' };
+
+/** Whether a linearizable read can be served under a lease. */
+export type LeaseCheck =
+  /** Reading the applied state is linearizable, now or later, for a request that arrived before the check. */
+  | { readonly kind: 'ready' }
+  /** The unapplied entry at `index` may change one of the keys. */
+  | { readonly kind: 'afterApplying'; readonly index: number }
+  /** There is no usable lease, a key is locked or may have expired, or the batch is not a plain read of client keys. */
+  | { readonly kind: 'refused' };
+
+export function decodeOutput(encoded: number): Output {
+  const bytes = Math.floor(encoded / 4);
+  return encoded % 4 === 0 ? { kind: 'written', bytes } : { kind: 'tooSmall', bytesNeeded: bytes };
+}
+
+export function decodeLookup(encoded: number): Lookup {
+  if (encoded % 4 < 2) return decodeOutput(encoded);
+  return encoded % 4 === 2 ? { kind: 'absent' } : { kind: 'miss' };
+}
+
+export function decodeLeaseCheck(encoded: number): LeaseCheck {
+  if (encoded % 4 === 1) return { kind: 'afterApplying', index: Math.floor(encoded / 4) };
+  return encoded % 4 === 0 ? { kind: 'ready' } : { kind: 'refused' };
+}
