@@ -229,8 +229,7 @@ fn a_file_consists_of_exactly_its_parts() {
 #[test]
 fn a_snapshot_without_rows_is_valid() {
     let without_configuration = Header {
-        conf: Vec::new(),
-        conf_index: 0,
+        conf: None,
         ..sample_header()
     };
     let file = write_file(&without_configuration, &[]);
