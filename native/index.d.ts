@@ -8,7 +8,8 @@
  * Indexes, terms, revisions and WAL sequence numbers are integers below 2^53. Buffers are borrowed
  * only for the duration of a call; data that is needed later is copied. Only `open`, `close`,
  * `markInitialized`, `setRepaired` and `digest` wait for the disk.
- * Thrown errors have an ERAFT_* name as their `code`.
+ * Thrown errors have an ERAFT_* name as their `code`. An `Output`, `Lookup` or `LeaseCheck` is
+ * returned as a number, which ts/storage/outcomes.ts decodes.
  */
 export declare class Engine {
   /**
@@ -44,11 +45,8 @@ export declare class Engine {
    * ERAFT_DATA_MISSING if the disk has no data directory.
    */
   static readMemoryDiskMembership(name: string): Uint8Array
-  /**
-   * Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
-   * limit.
-   */
-  static setMemoryDiskCapacity(name: string, bytes: number): void
+  /** Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the limit. */
+  static setMemoryDiskCapacity(name: string, bytes?: number | undefined | null): void
   /**
    * Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
    * disk fail.
@@ -62,12 +60,11 @@ export declare class Engine {
   static setMemoryDiskSessionLimit(name: string, sessions: number): void
   /**
    * Flips a few bits in one durable WAL frame (a checksummed unit of writing), chosen by `seed`,
-   * on an in-memory disk. Returns a one-line description, or an empty string if there is no such
-   * frame.
+   * on an in-memory disk. Returns a one-line description, or null if there is no such frame.
    *
    * Throws ERAFT_DATA_LOCKED if the disk is open.
    */
-  static corruptMemoryDisk(name: string, seed: number): string
+  static corruptMemoryDisk(name: string, seed: number): string | null
   /** Identifies this engine within the process, for `attach`. */
   get token(): number
   /**
@@ -79,7 +76,7 @@ export declare class Engine {
    * Returns the state of each group at the time the directory was opened. Empty for a new
    * directory.
    */
-  groups(): Array<EngineGroup>
+  recoveredGroups(): Array<EngineGroup>
   /**
    * Durably clears the `uninitialized` flag, which marks a node that has never voted or
    * acknowledged an entry. Blocks. Called once, before the node's first vote or acknowledgement.
@@ -88,8 +85,7 @@ export declare class Engine {
   /**
    * Returns the current incarnation as 16 hexadecimal digits. An incarnation is a random id that
    * the data directory gets each time it is opened. Peers use it to detect a *rollback*: the
-   * replacement of the directory by an older copy. All zeros if the engine's options turn this
-   * tracking off.
+   * replacement of the directory by an older copy.
    */
   incarnation(): string
   /** Returns true if the last process that opened the data directory did not close it. */
@@ -110,14 +106,14 @@ export declare class Engine {
    */
   setRollbackSuspected(reason: string): void
   /**
-   * Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq, failure
-   * code, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
+   * Enables the next `onProgress` call, and writes these numbers into `out`: durableSeq,
+   * hasFailed, diskFull, syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes,
    * queuedBytes, applyCount, flushCount, durableHardStateSeq, splitCount. See `StorageProgress`
    * in ts/storage/storage.ts.
    */
   poll(out: Float64Array): void
-  /** Returns the message of the failure that `poll` reports, or null while the engine is healthy. */
-  failure(): string | null
+  /** Throws the failure that `poll` reports, if there is one. */
+  throwIfFailed(): void
   /** Returns statistics for metrics. Allocates JavaScript objects, so avoid it on hot paths. */
   stats(): EngineStats
   /** Runs one unit of work in stepped mode. Returns false if the engine is idle. */
@@ -138,8 +134,6 @@ export declare class Engine {
    * 'power-loss' (all later operations fail too).
    */
   failOperation(n: number, kind: 'error' | 'full' | 'short' | 'power-loss'): void
-  /** Like `setMemoryDiskCapacity`, for this engine's in-memory disk. */
-  setCapacity(bytes: number): void
   /**
    * On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
    * only detaches that handle. Waits for any running sync and store write. Idempotent.
@@ -149,14 +143,14 @@ export declare class Engine {
    * Returns the group's key range and size, or null if the group has not applied an entry or
    * installed a snapshot on this node. Allocates.
    */
-  descriptor(group: number): EngineDescriptor | null
+  keyRange(group: number): EngineDescriptor | null
   /** Returns the transaction locks in the group's applied state. Allocates. */
   transactionLocks(group: number): Array<EngineTxnLock>
   /** Returns the groups that splits have created since the previous call. Allocates. */
   takeSplitChildren(): Array<EngineSplitChild>
   /**
    * Returns true if a split has created a group that `takeSplitChildren` has not returned yet.
-   * In that case, `descriptor` may already return the parent's reduced range.
+   * In that case, `keyRange` may already return the parent's reduced range.
    */
   hasUnreportedSplitChild(): boolean
   /**
@@ -164,13 +158,13 @@ export declare class Engine {
    * replica ids up to `replica_id`. `tag` is a request id that the caller chooses. When the
    * removal is durable, `takeResponses` returns an empty response with that tag.
    */
-  removeGroup(group: number, replicaId: number, tag: number): void
+  removeReplica(group: number, replicaId: number, tag: number): void
   /** Returns the tombstones of all removed replicas. Allocates. */
   tombstones(): Array<EngineTombstone>
   /**
    * Validates the CommandBatch (a client's encoded commands) in bytes[start..end). Returns its
-   * number of commands, not counting sub-commands such as those of a transaction, or the negated
-   * wire code of the error.
+   * number of commands, not counting sub-commands such as those of a transaction. Throws if the
+   * batch is invalid.
    */
   static verifyBatch(bytes: Uint8Array, start: number, end: number): number
   /**
@@ -185,8 +179,8 @@ export declare class Engine {
   static sealRecord(buffer: Uint8Array, start: number, payloadEnd: number, kind: number, group: number, index: number, term: number, time: number, firstRevision: number, count: number): number
   /**
    * Validates the records in buffer[start..end), and writes eight numbers per record into `out`:
-   * index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records,
-   * or -1 - n if the record at offset n from `start` is invalid.
+   * index, term, time, firstRevision, count, bytes, kind, group. Returns the number of records.
+   * Throws ERAFT_BAD_REQUEST if one is invalid.
    */
   static inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number
   /**
@@ -206,32 +200,31 @@ export declare class Engine {
   /**
    * Copies the records at the log indexes `from` to `to` (inclusive) from the WAL's in-memory
    * cache into `out` at `outStart`: whole records up to `maxBytes`, but at least one. Returns
-   * the number of bytes written, 0 if the records are not cached, or -n if `out` is too small
-   * and n bytes are needed.
+   * a `Lookup`, which is a miss if the records are not cached.
    */
   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number
   /**
    * Like `readTail`, but reads from disk and verifies checksums. The records arrive through
    * `takeResponses` with `tag`, a request id that the caller chooses.
    */
-  readFromDisk(group: number, from: number, to: number, maxBytes: number, tag: number): void
+  fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void
   /**
    * Allows log compaction up to `index`. Compaction keeps the entries whose effects RocksDB has
    * not flushed to disk.
    */
-  allowCompaction(group: number, index: number): void
+  compact(group: number, index: number): void
   /**
    * Returns the state of the group's log, counting only the writes that have been synced to
    * disk. Allocates a JavaScript object.
    */
-  durable(group: number): EngineDurable
+  durableLog(group: number): EngineDurable
   /**
    * Durably marks the group's damaged log as repaired: its peers have resent everything that
    * this replica may have acknowledged. Blocks until the mark is on disk.
    */
   setRepaired(group: number): void
   /** Returns the index just before the first entry that the log still holds. */
-  compacted(group: number): number
+  compactedIndex(group: number): number
   /**
    * Creates a snapshot of the applied state in the background. An empty response with `tag`
    * arrives when it is durable, or immediately if the latest snapshot is up to date.
@@ -254,10 +247,10 @@ export declare class Engine {
   /**
    * Opens a stream that reads the group's data for a backup. It reads from `crossShardId`, a
    * cross-shard snapshot (a point-in-time view of several shards), or from the applied state if
-   * that id is 0. Nothing is written to disk. The response with `tag` is the stream's id as a
+   * it is absent. Nothing is written to disk. The response with `tag` is the stream's id as a
    * u32. `content` selects what is read (ts/proto/backup-content.ts).
    */
-  openStream(group: number, crossShardId: number, tag: number, content: Uint8Array): void
+  openStream(group: number, crossShardId: number | undefined | null, tag: number, content: Uint8Array): void
   /** Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end. */
   readStream(stream: number, tag: number): void
   /** Closes a stream. An open stream keeps RocksDB from discarding overwritten data. */
@@ -291,10 +284,10 @@ export declare class Engine {
   receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void
   /**
    * Replaces the group's log and state with a received snapshot. An empty response with `tag`
-   * arrives when the install is durable. If `conf` is not empty, it and `confIndex` are recorded
-   * instead of the snapshot's configuration.
+   * arrives when the install is durable. If `conf` is given, it is recorded as of `index`, instead
+   * of the snapshot's configuration.
    */
-  installSnapshot(group: number, index: number, term: number, confIndex: number, conf: Uint8Array, tag: number): void
+  installSnapshot(group: number, index: number, term: number, tag: number, conf?: Uint8Array | undefined | null): void
   /**
    * Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
    * cluster with the configuration `conf`. Keys keep their deadlines, or with
@@ -341,7 +334,7 @@ export declare class Engine {
   /**
    * Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
    * Returns true if they are written when the call returns, and false if the work was queued;
-   * `applied` then shows its progress.
+   * `appliedIndex` then shows its progress.
    *
    * Urgent work runs inline if it is cheap, and otherwise starts at once on the apply thread.
    * Other work that is queued waits for `startDeferredApply`.
@@ -354,16 +347,15 @@ export declare class Engine {
   /**
    * Takes the results of executed entries, in log order. Each entry has the header { index u64,
    * term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
-   * u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
-   * bytes written, 0 if there are no results, or -n if n bytes of space are needed.
+   * u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns an
+   * `Output`.
    */
   takeResults(out: Uint8Array, outStart: number): number
   /**
    * Runs ReadBatches on one read snapshot. Both buffer[start..end) and `out` hold frames of {
    * length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
-   * returns the bytes written. An empty output frame means that the response arrives later
-   * through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
-   * first response needs n bytes of space.
+   * returns an `Output`. An empty output frame means that the response arrives later
+   * through `takeResponses`, from the same read snapshot.
    */
   read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): number
   /**
@@ -420,32 +412,30 @@ export declare class Engine {
    * Takes the responses to asynchronous requests such as `read` and `scan`. Each is { length
    * u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is the number
    * of an ERAFT_* error, and the bytes are then its message. Only whole responses are written.
-   * Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
-   * needed.
+   * Returns an `Output`.
    */
   takeResponses(out: Uint8Array, outStart: number): number
   /**
    * Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. Returns
-   * the value's length, or -1 if the key does not exist. Returns -2 if the read would need the
-   * disk, or acknowledged writes are not applied yet. Returns `-(n + 3)` if `out` needs n bytes.
+   * a `Lookup`, which misses if the read needs the disk or acknowledged writes are unapplied.
    */
   getCached(group: number, key: Uint8Array, out: Uint8Array): number
   /** Returns the index of the last executed entry. */
-  executed(group: number): number
+  executedIndex(group: number): number
   /** Returns the index of the last entry written to RocksDB. */
-  applied(group: number): number
+  appliedIndex(group: number): number
   /** Returns the revision (a per-group command counter, as in etcd) of the last applied command. */
   revision(group: number): number
   /**
-   * Returns the cluster id in the group's applied state as 32 hexadecimal digits, or an empty
-   * string if the cluster has no id yet.
+   * Returns the cluster id in the group's applied state as 32 hexadecimal digits, or null if the
+   * cluster has no id yet.
    */
-  clusterId(group: number): string
+  clusterId(group: number): string | null
   /**
    * Returns the last index that the store has flushed to disk. The log may be compacted up to
    * it.
    */
-  flushed(group: number): number
+  flushedIndex(group: number): number
   /**
    * Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
    * and may wait for the disk.
@@ -473,15 +463,12 @@ export declare class Engine {
   isLeaseUsable(group: number): boolean
   /** Returns the number of keys that `getLeased` has read on all threads. */
   leaseReadCount(): number
-  /**
-   * Returns 0 if a `ReadBatch` can be served under the lease now, the index of an unapplied
-   * entry that may change its keys, or -1 if the lease does not cover it.
-   */
+  /** Returns a `LeaseCheck` for a `ReadBatch`. */
   checkLeasedRead(group: number, batch: Uint8Array): number
   /** Returns an id for `getLeased`. It is valid on this thread while this object is reachable. */
   registerReader(): number
   /**
-   * Like `getCached`, but linearizable. Returns -2 if the group's lease does not cover the read.
+   * Like `getCached`, but linearizable. It misses if the group's lease does not cover the read.
    * It is static, because checking the receiver is about half the cost of a native call.
    */
   static getLeased(readerId: number, group: number, key: Uint8Array, out: Uint8Array): number
@@ -579,8 +566,8 @@ export interface EngineGroup {
   /** The lowest revision (a per-group command counter, as in etcd) that the next entry may use. */
   nextRevision: number
   /**
-   * The log index of `conf`, the encoded Raft configuration that was saved last. Zero if none
-   * was saved.
+   * The log index up to which `conf`, the encoded Raft configuration that was saved last, accounts
+   * for the configuration entries.
    */
   confIndex: number
   conf?: Uint8Array
@@ -620,27 +607,27 @@ export interface EngineIdentity {
 }
 
 /**
- * The options of `Engine.open`. Sizes are in bytes. All fields are required. Their defaults are in
+ * The options of `Engine.open`. Sizes are in bytes. The defaults of required fields are in
  * ts/storage/options.ts.
  */
 export interface EngineOptions {
   /** The data directory, created if missing. */
   dir: string
   /**
-   * From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
-   * initialized.
+   * From 1 to 2^32 - 1. If absent, the id stored in the directory is accepted, which must
+   * already be initialized.
    */
-  nodeId: number
+  nodeId?: number | undefined
   /**
-   * The unique id to give a new data directory, as 16 hexadecimal digits. An empty string
-   * derives it from `entropy`.
+   * The unique id to give a new data directory, as 16 hexadecimal digits. Default: derived from
+   * `entropy`.
    */
-  directoryId: string
+  directoryId?: string | undefined
   /**
-   * A hash of the cluster's name and initial members, as 32 hexadecimal digits. An empty string
-   * accepts the stored value or, for a new directory, derives one from `entropy`.
+   * A hash of the cluster's name and initial members, as 32 hexadecimal digits. Default: the
+   * stored value or, for a new directory, one derived from `entropy`.
    */
-  bootstrapId: string
+  bootstrapId?: string | undefined
   /**
    * 64 random hexadecimal digits, new at each start. They seed the ids that the engine
    * generates.
@@ -651,11 +638,8 @@ export interface EngineOptions {
    * all work through `Engine.step`.
    */
   mode: 'threads' | 'stepped'
-  /**
-   * The name of an in-memory disk, for the simulator. An empty string selects the real file
-   * system.
-   */
-  memoryDisk: string
+  /** The name of an in-memory disk, for the simulator. Default: the real file system. */
+  memoryDisk?: string | undefined
   /** Whether to reject a directory that has no database yet, instead of creating one. */
   mustExist: boolean
   /**
@@ -732,14 +716,8 @@ export interface EngineSnapshot {
   time: number
   /** The lowest revision (a per-group command counter, as in etcd) that the next entry may use. */
   nextRevision: number
-  confIndex: number
-  /** The encoded Raft configuration as of the log index `confIndex`. Empty if none was saved. */
-  conf: Uint8Array
-  /** The key range is `start..end`. An empty bound is unbounded. */
-  start: Uint8Array
-  end: Uint8Array
-  /** True if the range holds cluster metadata instead of client keys. */
-  system: boolean
+  /** The encoded Raft configuration, if one was saved. */
+  conf?: Uint8Array
 }
 
 /** A group that a split has created on this node. */

@@ -12,9 +12,11 @@ export interface BackupEntry {
 
 // Offsets within a snapshot's header. The first is that of the field which holds the header's own size.
 const HEADER_SIZE_OFFSET = 12;
-const CONF_LENGTH_OFFSET = 120; // "conf" is the encoded Raft configuration; the start and end keys come after it
-const KEY_LENGTHS_OFFSET = 124;
-const CONF_OFFSET = 144;
+const SYSTEM_OFFSET = 145;
+const CONF_LENGTH_OFFSET = 148; // "conf" is the encoded Raft configuration; the start and end keys come after it
+const START_LENGTH_OFFSET = 152;
+const END_LENGTH_OFFSET = 156;
+const CONF_OFFSET = 160;
 const CHUNK_HEADER_BYTES = 32;
 const TRAILER_BYTES = 40;
 /** The first byte of a row's key gives its kind. This kind holds a client's key and value. */
@@ -32,7 +34,7 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   const entries = new Map<string, BackupEntry>();
   let nextStartKey = '';
   // If there are users, the meta group's snapshot comes first. It holds no client keys.
-  const hasSystemKeys = file.readUInt32LE(KEY_LENGTHS_OFFSET) >>> 31 === 1;
+  const hasSystemKeys = file[SYSTEM_OFFSET] === 1;
   const firstOffset = hasSystemKeys ? readSnapshotFile(file, 0, () => undefined) : 0;
   // `nextStartKey` is empty both before the first snapshot and after the last one.
   for (let offset = firstOffset; offset === firstOffset || nextStartKey !== ''; ) {
@@ -49,14 +51,13 @@ export function readBackupEntries(file: Buffer): Map<string, BackupEntry> {
   return entries;
 }
 
-/** Returns the key range of the snapshot that starts at `offset`. One u32 packs the two keys' lengths, 15 bits each. */
+/** Returns the key range of the snapshot that starts at `offset`.  */
 function readKeyRange(file: Buffer, offset: number): { readonly start: string; readonly end: string } {
-  const lengths = file.readUInt32LE(offset + KEY_LENGTHS_OFFSET);
   const startKeyOffset = offset + CONF_OFFSET + file.readUInt32LE(offset + CONF_LENGTH_OFFSET);
-  const endKeyOffset = startKeyOffset + (lengths & 0x7fff);
+  const endKeyOffset = startKeyOffset + file.readUInt32LE(offset + START_LENGTH_OFFSET);
   return {
     start: file.toString('latin1', startKeyOffset, endKeyOffset),
-    end: file.toString('latin1', endKeyOffset, endKeyOffset + ((lengths >> 15) & 0x7fff)),
+    end: file.toString('latin1', endKeyOffset, endKeyOffset + file.readUInt32LE(offset + END_LENGTH_OFFSET)),
   };
 }
 

@@ -355,11 +355,20 @@ pub struct EngineSnapshot {
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
     /// The encoded Raft configuration, if one was saved.
-    pub conf: Option<Uint8Array>,
-}
+        pub conf: Option<Uint8Array>,
+        /// The key range is `start..end`. An empty bound is unbounded.
+        pub start: Uint8Array,
+        pub end: Uint8Array,
+        /// True if the range holds cluster metadata instead of client keys.
+        pub system: bool,
+    }
 
-impl From<SnapshotInfo> for EngineSnapshot {
-    fn from(info: SnapshotInfo) -> EngineSnapshot {
+    impl From<SnapshotInfo> for EngineSnapshot {
+        fn from(info: SnapshotInfo) -> EngineSnapshot {
+            EngineSnapshot {
+                start: Uint8Array::new(info.key_range.start),
+                end: Uint8Array::new(info.key_range.end),
+                system: info.key_range.system,
         EngineSnapshot {
             id: Hex(&info.id).to_string(),
             index: to_js_number(info.index),

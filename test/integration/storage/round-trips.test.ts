@@ -17,7 +17,6 @@ import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
 import {
-  RECORD_HEADER_BYTES,
   RECORD_INFO,
   RECORD_INFO_LENGTH,
   RECORD_KINDS,

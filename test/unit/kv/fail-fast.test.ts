@@ -100,7 +100,7 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   const stateMachine = sim.node(oldLeader).storage?.stateMachine ?? assert.fail('the node is down');
   // The stubs below hide all progress from the node: it gets zero bytes of results, and sees no entry as executed.
   const { takeResults, execute, executedIndex } = stateMachine;
-  stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
+  stateMachine.takeResults = () => ({ kind: 'written', bytes: 0 }); // Simulates an apply thread that is blocked on the disk.
   stateMachine.executedIndex = () => 0;
   // Executes the entries but returns false, which means that the work was queued and has not finished.
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;

@@ -100,7 +100,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   const stateMachine = sim.node(leader).storage?.stateMachine;
   if (stateMachine === undefined) throw new Error('the leader is down');
   const { takeResults, execute, executedIndex } = stateMachine;
-  stateMachine.takeResults = () => 0; // Simulates a busy apply thread, which returns no results.
+  stateMachine.takeResults = () => ({ kind: 'written', bytes: 0 }); // Simulates a busy apply thread, which returns no results.
   stateMachine.executedIndex = () => 0;
   // Still applies the entries up to index `to`, but always returns false, which means "queued, not finished".
   stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;

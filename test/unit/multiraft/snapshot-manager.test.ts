@@ -60,7 +60,7 @@ class Fixture {
         applier: this.applier,
         isDiverged: () => false,
         confIndex: () => 0,
-        confForSnapshot: (conf) => conf,
+        confForSnapshot: (conf) => conf ?? new Uint8Array(),
         onInstalled: (info) => this.events.push(`installed ${info.index}`),
       },
       {

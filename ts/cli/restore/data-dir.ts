@@ -70,7 +70,7 @@ function resolveRestoreTarget(flags: DataDirFlags, { environment }: Io): Restore
 }
 
 function confsOf(snapshots: readonly InspectedSnapshot[]): GroupConf[] {
-  return snapshots.filter(({ conf }) => conf !== '').map(({ conf }) => decodeGroupConf(Buffer.from(conf, 'hex')));
+  return snapshots.flatMap(({ conf }) => (conf ? [decodeGroupConf(Buffer.from(conf, 'hex'))] : []));
 }
 
 /**

@@ -60,11 +60,11 @@ export class UserStore {
   /** Returns whether there is a user table or an idempotency key. Linearizable if the meta group has a leader. */
   async hasMetaRows(): Promise<boolean> {
     const { client, cluster } = this.#deps;
-    for (const row of META_ROWS) if (revisionOf(await this.#scanLocal(/* keysOnly */ true, row)) > 0) return true;
+    for (const row of META_ROWS) if (hasRow(await this.#scanLocal(/* keysOnly */ true, row))) return true;
     if (cluster.metaReplica.leader === 0) return false;
     const readLatest = (row: MetaRow) =>
-      client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, revisionOf);
-    return (await Promise.all(META_ROWS.map(readLatest))).some((revision) => revision > 0);
+      client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, hasRow);
+          return (await Promise.all(META_ROWS.map(readLatest))).includes(true);
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
@@ -109,6 +109,10 @@ export class UserStore {
       this.#deps.logger.error('the stored user table cannot be decoded. Use a root token to add the users again');
     return { revision: entries.revision, table: table ?? NO_USERS };
   }
+}
+
+function hasRow(page: Uint8Array): boolean {
+  return decodeScanPage(page).entries.next();
 }
 
 function revisionOf(page: Uint8Array): number {

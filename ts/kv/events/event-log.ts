@@ -146,9 +146,10 @@ function eventsInPage(page: Uint8Array): NumberedEvent[] {
   const { entries } = decodeScanPage(page);
   const events: NumberedEvent[] = [];
   while (entries.next()) {
-    const event = eventFromRow(entries.copyValue());
-    // The row's revision field holds the id of the event.
-    if (event !== undefined) events.push({ ...event, id: entries.revision });
+    // A row is `id u64 LE, event`.
+        const row = Buffer.from(entries.copyValue());
+        const event = eventFromRow(row.subarray(8));
+        if (event !== undefined) events.push({ ...event, id: Number(row.readBigUInt64LE()) });
   }
   events.sort((a, b) => b.id - a.id);
   // A retried write may be recorded twice, so keep its oldest event. A coalesced event also covers other writes.

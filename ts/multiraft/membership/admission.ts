@@ -256,7 +256,7 @@ export class Admission {
 
   /**
    * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with what this node
-   * knows about the members. If `conf` is empty, returns this node's own configuration.
+   * knows about the members. Without a `conf`, returns this node's own configuration.
    */
   #confForSnapshot(conf: Uint8Array | undefined): Uint8Array { return conf === undefined ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
   }

@@ -345,7 +345,7 @@ export class ReplicaLifecycle {
       recovery,
       membership: members,
       onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
-      confForSnapshot: (savedConf) => savedConf,
+      confForSnapshot: (savedConf) => savedConf ?? encodeGroupConf(members.conf),
       onSnapshotConfSaved: (snapshotIndex, savedConf) => members.adopt(decodeGroupConf(savedConf), snapshotIndex),
     });
     localReplica.setVotingEnabled(this.#options.admission.isParticipating);

@@ -243,7 +243,7 @@ impl Store {
         group_entry
             .expiry_index
             .lock()
-            .on_executed(&state.timers.writes()[timers_start..]);
+            .on_executed(&state.timers, timers_start);
         Ok((state.applied, cost))
     }
 

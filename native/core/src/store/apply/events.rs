@@ -4,10 +4,10 @@
 //! of event has its own *ring* of rows, so that frequent events cannot evict those of other kinds.
 //!
 //! ```text
-//! suffix                     revision field             bytes
-//! "ec" ring u8               events added to the ring
-//! "es"                       the last event id          the last batch id of each recent sender
-//! "events" ring u8, slot u8  the event's id             the event
+//! suffix                     value
+//! "ec" ring u8               the number of events added to the ring, u64
+//! "es"                       the last event id u64, then the last batch id of each recent sender
+//! "events" ring u8, slot u8  the event's id u64, then the event
 //! ```
 
 use super::overlay::Overlay;
@@ -16,7 +16,7 @@ use super::staged_data::StagedData;
 use crate::command::Command;
 use crate::command::limits::EVENT_BATCH_ID_BYTES;
 use crate::store::StoreError;
-use crate::store::db::keys::{EVENTS_KEY, group_prefix};
+use crate::store::db::keys::{EVENTS_KEY, split_u64};
 
 const SENDERS_KEY: &[u8] = b"es";
 /// A batch id is the id of the sending process, followed by a sequence number that sorts bytewise.
@@ -43,8 +43,8 @@ pub(super) fn append_events(
     command: &Command<'_>,
 ) -> Result<Outcome, StoreError> {
     let mut read = |rows: &mut Overlay, key: &[u8]| -> Result<(u64, Vec<u8>), StoreError> {
-        let current = data.fetch(rows.find(key), group_prefix(group_keyspace), key)?;
-        let (number, bytes) = current.entry(rows).unwrap_or_default();
+        let row = data.group_row(rows, group_keyspace, key)?;
+        let (number, bytes) = row.as_deref().and_then(split_u64).unwrap_or_default();
         Ok((number, bytes.to_vec()))
     };
     let (mut last_id, senders) = read(rows, SENDERS_KEY)?;
@@ -60,10 +60,11 @@ pub(super) fn append_events(
         let (count, _) = read(rows, &count_key)?;
         let slot = (count % RING_SLOTS) as u8;
         last_id = last_id.saturating_add(1);
-        rows.put(&[EVENTS_KEY, &[*ring, slot]].concat(), last_id, event);
-        rows.put(&count_key, count.saturating_add(1), &[]);
+        let event_key = [EVENTS_KEY, &[*ring, slot]].concat();
+        rows.put_row(&event_key, [&last_id.to_le_bytes(), event]);
+        rows.put_row(&count_key, [&count.saturating_add(1).to_le_bytes()]);
     }
-    rows.put(SENDERS_KEY, last_id, &senders);
+    rows.put_row(SENDERS_KEY, [&last_id.to_le_bytes(), &senders]);
     Ok(Outcome::DONE)
 }
 
@@ -81,7 +82,10 @@ fn admit_batch(senders: &[u8], batch_id: &[u8]) -> Option<Vec<u8>> {
     Some(updated)
 }
 
-pub(in crate::store) fn is_valid_event_row(suffix: &[u8], bytes: &[u8]) -> bool {
+pub(in crate::store) fn is_valid_event_row(suffix: &[u8], row: &[u8]) -> bool {
+    let Some((_, bytes)) = split_u64(row) else {
+        return false;
+    };
     match (suffix, suffix.strip_prefix(EVENTS_KEY)) {
         (SENDERS_KEY, _) => bytes.len() <= SENDERS_MAX * EVENT_BATCH_ID_BYTES,
         ([b'e', b'c', ring], _) => RINGS.contains(ring) && bytes.is_empty(),

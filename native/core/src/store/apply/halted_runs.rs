@@ -24,7 +24,7 @@ use super::staged_data::StagedData;
 use crate::bytes::u64_at;
 use crate::command::BatchView;
 use crate::store::StoreError;
-use crate::store::db::keys::{HALTED_RUNS_TAG, group_prefix};
+use crate::store::db::keys::HALTED_RUNS_TAG;
 
 /// The limit on the runs that a row lists individually. Further runs share one additional entry,
 /// `ALL_RUNS`, which marks every run of the session as halted.
@@ -93,7 +93,7 @@ impl HaltedRuns {
             .collect();
         match fields.as_flattened() {
             [] => remove_halted_runs(rows, self.session),
-            bytes => rows.put(&row_key(self.session), /* revision */ 0, bytes),
+            bytes => rows.put_row(&row_key(self.session), [bytes]),
         }
     }
 
@@ -104,9 +104,8 @@ impl HaltedRuns {
         rows: &mut Overlay,
     ) -> Result<&mut BTreeMap<RunId, u64>, StoreError> {
         if self.entries.is_none() {
-            let key = row_key(self.session);
-            let current = data.fetch(rows.find(&key), group_prefix(self.group_keyspace), &key)?;
-            let bytes = current.stored(rows).map_or(&[][..], |row| row.bytes);
+            let row = data.group_row(rows, self.group_keyspace, &row_key(self.session))?;
+            let bytes = row.unwrap_or_default();
             data.budget.charge_call(2 * bytes.len());
             let entries: BTreeMap<_, _> = bytes
                 .chunks_exact(ENTRY_BYTES)
@@ -121,7 +120,7 @@ impl HaltedRuns {
 }
 
 pub(super) fn remove_halted_runs(rows: &mut Overlay, session: u64) {
-    rows.delete(&row_key(session), /* revision */ 0);
+    rows.delete_row(&row_key(session));
 }
 
 fn row_key(session: u64) -> [u8; 9] {

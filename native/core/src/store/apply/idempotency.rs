@@ -3,15 +3,15 @@
 //! `ts/server/http/idempotent-writer.ts`).
 //!
 //! The table is in the group's own rows, so snapshots contain it, a split does not move it, and no
-//! command on client keys sees it. Each row is a stored value: a number in the revision field, and
-//! bytes. An *id* is the hash of a user followed by the hash of an idempotency key.
+//! command on client keys sees it. An *id* is the hash of a user followed by the hash of an
+//! idempotency key.
 //!
 //! ```text
-//! row key                   number            bytes (integers are u64 LE)
-//! "ie" id                   the revision      | request hash | results, as a session stores them |
-//! "iq" position u64 BE      the expiry time   | id | size of the entry |
-//! "iu" user hash            the user's size
-//! "idempotency"             the table's size  | first position | next position |
+//! row key                value (integers are u64 LE)
+//! "ie" id                | revision | request hash | results, as a session stores them |
+//! "iq" position u64 BE   | expiry time | size of the entry | id |
+//! "iu" user hash         | size of the user's entries |
+//! "idempotency"          | size of the table | first position | next position |
 //! ```
 //!
 //! The "iq" rows are a queue of the entries, oldest first. Each transaction deletes some expired
@@ -33,13 +33,14 @@ use crate::command::Idempotency;
 use crate::store::StoreError;
 use crate::store::db::database::Database;
 use crate::store::db::keys::{IDEMPOTENCY_TOTALS_KEY, RowRange, group_prefix};
-use crate::store::db::value::StoredValue;
 
 const ENTRY_TAG: &[u8] = b"ie";
 const QUEUE_TAG: &[u8] = b"iq";
 const USER_TAG: &[u8] = b"iu";
 const HASH_BYTES: usize = Idempotency::HASH_BYTES;
 const ID_BYTES: usize = 2 * HASH_BYTES;
+/// Where an "ie" row has its results.
+const RESULTS_OFFSET: usize = 8 + HASH_BYTES;
 
 /// The size of an entry without its results. It also bounds the number of entries.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
@@ -68,15 +69,41 @@ impl IdempotencyTotals {
         let Some(row) = row else {
             return Ok(IdempotencyTotals::default());
         };
-        let stored = StoredValue::parse(row)?;
-        if !is_valid_idempotency_row(IDEMPOTENCY_TOTALS_KEY, stored.bytes) {
+        if !is_valid_idempotency_row(IDEMPOTENCY_TOTALS_KEY, row) {
             return Err(damaged());
         }
         Ok(IdempotencyTotals {
-            bytes: stored.revision,
-            first_position: u64_at(stored.bytes, 0),
-            next_position: u64_at(stored.bytes, 8),
+            bytes: u64_at(row, 0),
+            first_position: u64_at(row, 8),
+            next_position: u64_at(row, 16),
         })
+    }
+}
+
+/// A row of the queue.
+pub(in crate::store) struct QueuedEntry<'r> {
+    pub expires_at: u64,
+    size: u64,
+    id: &'r [u8],
+}
+
+impl<'r> QueuedEntry<'r> {
+    pub fn parse(row: &'r [u8]) -> Result<QueuedEntry<'r>, StoreError> {
+        let id = row.get(16..).filter(|id| id.len() == ID_BYTES);
+        Ok(QueuedEntry {
+            id: id.ok_or_else(damaged)?,
+            expires_at: u64_at(row, 0),
+            size: u64_at(row, 8),
+        })
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        [
+            &self.expires_at.to_le_bytes(),
+            &self.size.to_le_bytes(),
+            self.id,
+        ]
+        .concat()
     }
 }
 
@@ -111,9 +138,9 @@ impl IdempotencyTable<'_> {
         while deletions < DELETIONS_MAX && self.delete_oldest_if_expired()? {
             deletions += 1;
         }
-        if let Some((revision, mut request_hash)) = self.read(&entry_key(request.id))? {
-            let results = request_hash.split_off(HASH_BYTES);
-            return Ok(match request_hash == request.request_hash {
+        if let Some(mut entry) = self.read(&entry_key(request.id))? {
+            let (revision, results) = (u64_at(&entry, 0), entry.split_off(RESULTS_OFFSET));
+            return Ok(match entry[8..] == *request.request_hash {
                 true => Lookup::Repeat { revision, results },
                 false => Lookup::Reused,
             });
@@ -135,14 +162,16 @@ impl IdempotencyTable<'_> {
         results: &[u8],
     ) -> Result<(), StoreError> {
         let size = ENTRY_OVERHEAD_BYTES + results.len() as u64;
-        let entry = [request.request_hash, results].concat();
-        self.data.budget.charge(entry.len());
-        self.rows.put(&entry_key(request.id), revision, &entry);
-        self.rows.put(
-            &queue_key(self.totals.next_position),
-            self.data.expiry_time(request.retention_ms),
-            &[request.id, &size.to_le_bytes()].concat(),
-        );
+        self.data.budget.charge(HASH_BYTES + results.len());
+        let entry = [&revision.to_le_bytes(), request.request_hash, results];
+        self.rows.put_row(&entry_key(request.id), entry);
+        let queued = QueuedEntry {
+            expires_at: self.data.expiry_time(request.retention_ms),
+            size,
+            id: request.id,
+        };
+        self.rows
+            .put_row(&queue_key(self.totals.next_position), [&queued.encode()]);
         self.totals.next_position += 1;
         self.adjust_usage(request.id, |bytes| bytes.saturating_add(size))
     }
@@ -152,65 +181,61 @@ impl IdempotencyTable<'_> {
             return Ok(false);
         }
         let key = queue_key(self.totals.first_position);
-        let (expires_at, item) = self.read(&key)?.ok_or_else(damaged)?;
-        if !self.data.clock.has_passed(expires_at) {
+        let row = self.read(&key)?.ok_or_else(damaged)?;
+        let queued = QueuedEntry::parse(&row)?;
+        if !self.data.clock.has_passed(queued.expires_at) {
             return Ok(false);
         }
-        let (id, size) = (&item[..ID_BYTES], u64_at(&item, ID_BYTES));
-        self.rows.delete(&key, /* revision */ 0);
-        self.rows.delete(&entry_key(id), /* revision */ 0);
+        self.rows.delete_row(&key);
+        self.rows.delete_row(&entry_key(queued.id));
         self.totals.first_position += 1;
-        self.adjust_usage(id, |bytes| bytes.saturating_sub(size))?;
+        self.adjust_usage(queued.id, |bytes| bytes.saturating_sub(queued.size))?;
         Ok(true)
     }
 
     /// Applies `adjust` to the bytes of the user and of the table, and stores the totals.
     fn adjust_usage(&mut self, id: &[u8], adjust: impl Fn(u64) -> u64) -> Result<(), StoreError> {
         match adjust(self.user_bytes(id)?) {
-            0 => self.rows.delete(&user_key(id), /* revision */ 0),
-            bytes => self.rows.put(&user_key(id), bytes, &[]),
+            0 => self.rows.delete_row(&user_key(id)),
+            bytes => self.rows.put_row(&user_key(id), [&bytes.to_le_bytes()]),
         }
         let totals = &mut *self.totals;
         totals.bytes = adjust(totals.bytes);
-        let bounds = [totals.first_position, totals.next_position].map(u64::to_le_bytes);
+        let row = [totals.bytes, totals.first_position, totals.next_position].map(u64::to_le_bytes);
         self.rows
-            .put(IDEMPOTENCY_TOTALS_KEY, totals.bytes, bounds.as_flattened());
+            .put_row(IDEMPOTENCY_TOTALS_KEY, [row.as_flattened()]);
         Ok(())
     }
 
     fn user_bytes(&mut self, id: &[u8]) -> Result<u64, StoreError> {
-        Ok(self.read(&user_key(id))?.map_or(0, |(bytes, _)| bytes))
+        Ok(self.read(&user_key(id))?.map_or(0, |row| u64_at(&row, 0)))
     }
 
-    /// Returns the number and the bytes of a row.
-    fn read(&mut self, key: &[u8]) -> Result<Option<(u64, Vec<u8>)>, StoreError> {
-        let prefix = group_prefix(self.group_keyspace);
-        let current = self.data.fetch(self.rows.find(key), prefix, key)?;
-        let row = current.entry(self.rows);
+    fn read(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let row = self.data.group_row(self.rows, self.group_keyspace, key)?;
         self.data
             .budget
-            .charge(ROW_COST + row.map_or(0, |(_, bytes)| bytes.len()));
+            .charge(ROW_COST + row.as_ref().map_or(0, Vec::len));
         match row {
-            Some((_, bytes)) if !is_valid_idempotency_row(key, bytes) => Err(damaged()),
-            _ => Ok(row.map(|(number, bytes)| (number, bytes.to_vec()))),
+            Some(row) if !is_valid_idempotency_row(key, &row) => Err(damaged()),
+            row => Ok(row),
         }
     }
 }
 
-/// `key` follows the group's prefix, and `bytes` follows the header of the stored value.
+/// `key` follows the group's prefix.
 pub(in crate::store) fn is_valid_idempotency_row(key: &[u8], bytes: &[u8]) -> bool {
     let are_results = |results| decode_stored_results(results).is_ok();
     match key.split_at_checked(ENTRY_TAG.len()) {
         Some((ENTRY_TAG, id)) => {
-            id.len() == ID_BYTES && bytes.get(HASH_BYTES..).is_some_and(are_results)
+            id.len() == ID_BYTES && bytes.get(RESULTS_OFFSET..).is_some_and(are_results)
         }
-        Some((QUEUE_TAG, position)) => position.len() == 8 && bytes.len() == ID_BYTES + 8,
-        Some((USER_TAG, user)) => user.len() == HASH_BYTES && bytes.is_empty(),
-        _ => key == IDEMPOTENCY_TOTALS_KEY && bytes.len() == 16,
+        Some((QUEUE_TAG, position)) => position.len() == 8 && QueuedEntry::parse(bytes).is_ok(),
+        Some((USER_TAG, user)) => user.len() == HASH_BYTES && bytes.len() == 8,
+        _ => key == IDEMPOTENCY_TOTALS_KEY && bytes.len() == 24,
     }
 }
 
-/// Returns a range of the queue. The number of these rows is an expiry time.
 pub(in crate::store) fn queue_row_range_from(group_keyspace: u32, first_position: u64) -> RowRange {
     let row_key = |position| [&group_prefix(group_keyspace)[..], &queue_key(position)].concat();
     (row_key(first_position), row_key(u64::MAX))
@@ -224,10 +249,7 @@ pub(in crate::store) fn user_row_range(group_keyspace: u32) -> RowRange {
 
 /// Returns the keys of the entry and of the user to which a row of the queue refers.
 pub(in crate::store) fn queued_row_keys(row: &[u8]) -> Result<[Vec<u8>; 2], StoreError> {
-    let id = StoredValue::parse(row)?
-        .bytes
-        .get(..ID_BYTES)
-        .ok_or_else(damaged)?;
+    let id = QueuedEntry::parse(row)?.id;
     Ok([entry_key(id), user_key(id)])
 }
 

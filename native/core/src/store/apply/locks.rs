@@ -24,6 +24,7 @@ use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 use crate::store::StoreError;
 use crate::store::db::keys::{NEVER, split_u64};
 use crate::store::expiry::clock::lock_expiry;
+use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{ChangeCapture, change};
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
@@ -138,9 +139,7 @@ pub(in crate::store) fn load_lock_state(
 ) -> Result<LockState, StoreError> {
     // `Some` if the key is still live.
     let revision_and_expiry = data.delete_if_expired(name, revision)?;
-    // `timer` locates the row, in RocksDB or among the unwritten `timers`. `entry` reads it.
-    let timer = data.timer(name)?;
-    let (_due_time, bytes) = timer.entry(data.timers).unwrap_or_default();
+    let bytes = data.lock_state(name)?;
     data.budget.charge(bytes.len());
     // Each item is a request id and a u64: the holder's token, or a waiter's expiry time.
     let mut items = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|item| {
@@ -187,10 +186,8 @@ pub(in crate::store) fn save_lock_state(
         .clock
         .deadline(expires_at)
         .min(data.clock.deadline(waiter_expiry));
-    // Nothing is left to expire, so delete the row. Every write to `timers` states the row's
-    // new due time, which is `NEVER` for a deletion.
     if due == NEVER {
-        return data.timers.delete(name, NEVER);
+        return data.timers.delete_row(name);
     }
     let mut bytes = Vec::new();
     if state.holder.is_some() || first_waiter.is_some() {
@@ -204,5 +201,6 @@ pub(in crate::store) fn save_lock_state(
             bytes.extend_from_slice(&number.to_le_bytes());
         }
     }
-    data.timers.put(name, due, &bytes);
+    let lock_state = &bytes;
+    data.set_timer(name, Timer { due, lock_state });
 }

@@ -43,6 +43,8 @@ pub(in crate::store) struct Span {
 pub(in crate::store) enum Value {
     Absent,
     Bytes(Span),
+    /// A row that is stored as it is, without the header of a client's value.
+    Row(Span),
     /// The first `length` bytes of one of `Overlay::buffers`. Appends produce this form.
     Buffer {
         buffer: u32,
@@ -116,6 +118,22 @@ impl Overlay {
         self.push(key, revision, Value::Absent);
     }
 
+    /// Writes a row that is not a client's value, such as a timer. It is the concatenation of
+    /// `parts`, and has no revision.
+    #[inline]
+    pub fn put_row<const N: usize>(&mut self, key: &[u8], parts: [&[u8]; N]) {
+        let mut row = self.store_bytes(&[]);
+        for part in parts {
+            row.end = self.store_bytes(part).end;
+        }
+        self.push(key, Default::default(), Value::Row(row));
+    }
+
+    /// Deletes a row that `put_row` wrote.
+    pub fn delete_row(&mut self, key: &[u8]) {
+        self.push(key, Default::default(), Value::Absent);
+    }
+
     /// Lets the write to RocksDB delete all rows in `[first, end)` at once, before it applies this
     /// overlay. Each of these rows must already have a write here. Lookups ignore the range.
     pub fn add_range_tombstone(&mut self, first: &[u8], end: &[u8]) {
@@ -144,7 +162,7 @@ impl Overlay {
     pub fn append_to_write(&mut self, key: &[u8], revision: u64, position: usize, suffix: &[u8]) {
         let value = match self.writes[position].value {
             Value::Absent => Value::Bytes(self.store_bytes(suffix)),
-            Value::Bytes(span) => {
+            Value::Bytes(span) | Value::Row(span) => {
                 let joined = [self.span_bytes(span), suffix].concat();
                 self.add_buffer(joined)
             }
@@ -237,7 +255,7 @@ impl Overlay {
     pub fn value_bytes(&self, value: Value) -> Option<&[u8]> {
         match value {
             Value::Absent => None,
-            Value::Bytes(span) => Some(self.span_bytes(span)),
+            Value::Bytes(span) | Value::Row(span) => Some(self.span_bytes(span)),
             Value::Buffer { buffer, length } => {
                 Some(&self.buffers[buffer as usize][..length as usize])
             }

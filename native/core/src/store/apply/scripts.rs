@@ -3,9 +3,9 @@
 //! only a replicated cache: the oldest script is evicted first, and a new shard starts with none.
 //!
 //! ```text
-//! suffix         revision field          bytes
-//! "sd"                                   each script's digest and size (u32), oldest first
-//! "ss" digest    the cost of loading it  the source
+//! suffix         value
+//! "sd"           each script's digest and size (u32), oldest first
+//! "ss" digest    the cost of loading the script (u32), then its source
 //! ```
 //!
 //! SAFETY: compilation is charged identically on all replicas, and little of it is free.
@@ -27,7 +27,6 @@ use super::staged_data::StagedData;
 use crate::bytes::u32_at;
 use crate::command::Command;
 use crate::store::StoreError;
-use crate::store::db::keys::group_prefix;
 
 const DIRECTORY_KEY: &[u8] = b"sd";
 const SOURCE_TAG: &[u8] = b"ss";
@@ -119,13 +118,16 @@ impl ScriptStore<'_> {
             return Ok(Some(known.clone()));
         }
         data.budget.charge(ROW_COST);
-        let row = self.read(data, &source_key(digest))?;
-        Ok(row.map(|(cost, source)| {
-            (
-                Rc::new(StoredScript::restore(*digest, source)),
-                cost as u32 as usize,
-            )
-        }))
+        let row = data.group_row(self.rows, self.group_keyspace, &source_key(digest))?;
+        Ok(row
+            .as_deref()
+            .and_then(parse_source_row)
+            .map(|(cost, source)| {
+                (
+                    Rc::new(StoredScript::restore(*digest, source.to_vec())),
+                    cost,
+                )
+            }))
     }
 
     /// Compiles a script, and stores it unless that fails. Also returns the cost of loading it.
@@ -144,8 +146,8 @@ impl ScriptStore<'_> {
         });
         data.budget.check_redis_call_limit()?;
         if script.is_valid && self.add_to_directory(data, &script.digest, source.len())? {
-            self.rows
-                .put(&source_key(&script.digest), cost as u64, source);
+            let row = [&(cost as u32).to_le_bytes(), source];
+            self.rows.put_row(&source_key(&script.digest), row);
         }
         Ok((script, cost))
     }
@@ -158,7 +160,8 @@ impl ScriptStore<'_> {
         digest: &ScriptDigest,
         bytes: usize,
     ) -> Result<bool, StoreError> {
-        let (_, directory) = self.read(data, DIRECTORY_KEY)?.unwrap_or_default();
+        let directory = data.group_row(self.rows, self.group_keyspace, DIRECTORY_KEY)?;
+        let directory = directory.unwrap_or_default();
         data.budget.charge(ROW_COST + 2 * directory.len());
         let entries = directory.chunks_exact(DIRECTORY_ENTRY_BYTES);
         if entries.clone().any(|entry| entry.starts_with(digest)) {
@@ -172,25 +175,13 @@ impl ScriptStore<'_> {
             {
                 break;
             }
-            self.rows
-                .delete(&source_key(&oldest[..DIGEST_BYTES]), /* revision */ 0);
+            self.rows.delete_row(&source_key(&oldest[..DIGEST_BYTES]));
             total_bytes -= size(oldest);
             kept = &kept[DIRECTORY_ENTRY_BYTES..];
         }
-        let directory = [kept, digest, &(bytes as u32).to_le_bytes()].concat();
-        self.rows.put(DIRECTORY_KEY, /* revision */ 0, &directory);
+        let directory = [kept, digest, &(bytes as u32).to_le_bytes()];
+        self.rows.put_row(DIRECTORY_KEY, directory);
         Ok(true)
-    }
-
-    fn read(
-        &mut self,
-        data: &mut StagedData<'_>,
-        key: &[u8],
-    ) -> Result<Option<(u64, Vec<u8>)>, StoreError> {
-        let current = data.fetch(self.rows.find(key), group_prefix(self.group_keyspace), key)?;
-        Ok(current
-            .stored(self.rows)
-            .map(|row| (row.revision, row.bytes.to_vec())))
     }
 }
 
@@ -220,11 +211,17 @@ fn source_key(digest: &[u8]) -> Vec<u8> {
     [SOURCE_TAG, digest].concat()
 }
 
+/// Returns the cost of loading the script, and its source.
+fn parse_source_row(row: &[u8]) -> Option<(usize, &[u8])> {
+    let (cost, source) = row.split_first_chunk()?;
+    Some((u32::from_le_bytes(*cost) as usize, source))
+}
+
 pub(in crate::store) fn is_valid_script_row(suffix: &[u8], bytes: &[u8]) -> bool {
     match suffix.strip_prefix(SOURCE_TAG) {
-        Some(digest) => {
-            bytes.len() <= SCRIPT_BYTES_MAX && digest == eraft_redis::script_digest(bytes)
-        }
+        Some(digest) => parse_source_row(bytes).is_some_and(|(_, source)| {
+            source.len() <= SCRIPT_BYTES_MAX && digest == eraft_redis::script_digest(source)
+        }),
         None => suffix == DIRECTORY_KEY && bytes.len() <= SCRIPTS_MAX * DIRECTORY_ENTRY_BYTES,
     }
 }

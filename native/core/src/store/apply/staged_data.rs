@@ -11,9 +11,10 @@ use super::cost::CostBudget;
 use super::overlay::{self, Overlay, Value};
 use super::page_buffer::PageBuffer;
 use super::stored_rows::StoredRows;
-use crate::store::db::keys::{NEVER, Prefix, data_prefix, timer_prefix};
+use crate::store::db::keys::{NEVER, Prefix, data_prefix, group_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
 use crate::store::expiry::clock::ExpiryClock;
+use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::cause;
 use crate::store::{KeyRange, StoreError};
 
@@ -42,6 +43,17 @@ impl CurrentValue<'_> {
     pub fn entry<'s>(&'s self, overlay: &'s Overlay) -> Option<(u64, &'s [u8])> {
         let stored = self.stored(overlay)?;
         Some((stored.revision, stored.bytes))
+    }
+
+    /// Returns the bytes of a row that `Overlay::put_row` wrote.
+    fn row<'s>(&'s self, overlay: &'s Overlay) -> Option<&'s [u8]> {
+        match self {
+            CurrentValue::Absent => None,
+            CurrentValue::InOverlay(position) => {
+                overlay.value_bytes(overlay.writes()[*position].value)
+            }
+            CurrentValue::InDatabase(row) => Some(row),
+        }
     }
 
     pub fn is_collection(&self, overlay: &Overlay) -> bool {
@@ -103,16 +115,48 @@ impl<'a> StagedData<'a> {
         self.fetch(overlay_position, data_prefix(self.keyspace), key)
     }
 
-    /// Returns the timer row of `key`, which schedules its expiry. Timer rows have their own
-    /// overlay, `timers`; pass that one to the methods of the returned value.
-    pub fn timer(&mut self, key: &[u8]) -> Result<CurrentValue<'a>, StoreError> {
+    /// Returns the lock state in the timer of `key`. It is empty if the key is not a lock.
+    pub fn lock_state(&mut self, key: &[u8]) -> Result<Vec<u8>, StoreError> {
         let overlay_position = self.timers.find(key);
-        self.fetch(overlay_position, timer_prefix(self.keyspace), key)
+        let current = self.locate(overlay_position, timer_prefix(self.keyspace), key)?;
+        let timer = current.row(self.timers).map(Timer::parse).transpose()?;
+        Ok(timer.map_or(Vec::new(), |timer| timer.lock_state.to_vec()))
+    }
+
+    #[inline]
+    pub fn set_timer(&mut self, key: &[u8], timer: Timer<'_>) {
+        timer.encode(|parts| self.timers.put_row(key, parts));
+    }
+
+    /// Reads one of a group's internal rows, whose staged writes are in `rows`.
+    pub fn group_row(
+        &mut self,
+        rows: &mut Overlay,
+        group_keyspace: u32,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let current = self.locate(rows.find(key), group_prefix(group_keyspace), key)?;
+        Ok(current.row(rows).map(<[u8]>::to_vec))
+    }
+
+    /// Like `locate`, for a row that holds a `StoredValue`.
+    pub fn fetch(
+        &mut self,
+        overlay_position: Option<usize>,
+        prefix: Prefix,
+        key: &[u8],
+    ) -> Result<CurrentValue<'a>, StoreError> {
+        let current = self.locate(overlay_position, prefix, key)?;
+        if let CurrentValue::InDatabase(row) = &current {
+            // Report a corrupt row here, so that `CurrentValue::stored` cannot fail.
+            StoredValue::parse(row)?;
+        }
+        Ok(current)
     }
 
     /// Returns the overlay write at `overlay_position` if there is one, and otherwise reads the row
     /// from RocksDB. `prefix` selects the Raft group's data, timer or internal rows.
-    pub fn fetch(
+    fn locate(
         &mut self,
         overlay_position: Option<usize>,
         prefix: Prefix,
@@ -125,12 +169,8 @@ impl<'a> StagedData<'a> {
         self.key_buffer.clear();
         self.key_buffer.extend_from_slice(&prefix);
         self.key_buffer.extend_from_slice(key);
-        let Some(row) = self.stored.get(self.key_buffer)? else {
-            return Ok(CurrentValue::Absent);
-        };
-        // Report a corrupt row here, so that `CurrentValue::stored` cannot fail.
-        StoredValue::parse(&row)?;
-        Ok(CurrentValue::InDatabase(row))
+        let row = self.stored.get(self.key_buffer)?;
+        Ok(row.map_or(CurrentValue::Absent, CurrentValue::InDatabase))
     }
 
     /// Like `current`, but charges the value's length to the cost budget, unless the current record
@@ -196,8 +236,7 @@ impl<'a> StagedData<'a> {
     pub fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
         if expires_at != NEVER {
             self.overlay.last_write().expires_at = expires_at;
-            let due = self.clock.deadline(expires_at);
-            self.timers.put(key, due, &[]);
+            self.set_timer(key, Timer::at(self.clock.deadline(expires_at)));
         }
     }
 
@@ -216,17 +255,10 @@ impl<'a> StagedData<'a> {
         // Watches report such a write as a change of the TTL, not as a put.
         self.overlay.last_write().is_ttl_only = true;
         match expires_at {
-            NEVER => self.delete_unneeded_timer(key),
+            NEVER => self.timers.delete_row(key),
             _ => self.set_expiry_of_last_write(key, expires_at),
         }
         Ok(true)
-    }
-
-    /// Deletes the timer of a key that no longer has a TTL.
-    fn delete_unneeded_timer(&mut self, key: &[u8]) {
-        // Every write in `timers` carries a due time, from which the leader schedules its next
-        // search for expired keys. A deletion must not cause a search.
-        self.timers.delete(key, /* due */ NEVER);
     }
 
     /// Deletes the key if it has expired. The deletion gets `revision`. Returns `None` if the key

@@ -12,6 +12,7 @@ use crate::store::db::keys::{
 use crate::store::db::value::StoredValue;
 use crate::store::db::write_batch::WriteBatchBuilder;
 use crate::store::expiry::clock::{ExpiryClock, is_lock_expiry};
+use crate::store::expiry::timer::Timer;
 use crate::store::watch::change_log::{Change, change};
 use crate::store::{AppliedPosition, StagedState, StoreError};
 
@@ -75,21 +76,15 @@ impl<'s> BackupReplay<'s> {
             .database
             .rows(timer_row_range_between(self.data_keyspace, &[], &[]));
         while let Some((key, timer)) = rows.item() {
-            let (key, timer) = (&key[PREFIX_BYTES..], StoredValue::parse(timer)?);
+            let (key, timer) = (&key[PREFIX_BYTES..], Timer::parse(timer)?);
             if let Some(row) = self.read(&data, key)?
                 && is_lock_expiry(StoredValue::parse(&row)?.expires_at)
             {
                 self.batch.delete(&data, key);
                 self.batch.delete(&timers, key);
-            } else if !timer.bytes.is_empty() {
-                self.batch.put_value(
-                    &timers,
-                    key,
-                    StoredValue {
-                        bytes: &[],
-                        ..timer
-                    },
-                );
+            } else if !timer.lock_state.is_empty() {
+                self.batch
+                    .put_timer(self.data_keyspace, key, Timer::at(timer.due));
             }
             rows.next();
         }
@@ -206,8 +201,8 @@ impl<'s> BackupReplay<'s> {
             _ => self.batch.delete(&data, key),
         }
         if expires_at != NEVER {
-            self.batch
-                .put_value(&timers, key, StoredValue::timer(clock.deadline(expires_at)));
+            let timer = Timer::at(clock.deadline(expires_at));
+            self.batch.put_timer(self.data_keyspace, key, timer);
         } else if next.kind != change::PUT {
             self.batch.delete(&timers, key);
         }

@@ -32,8 +32,7 @@
 //!              "w"                               bounds of the change log, which serves watches
 //!              "x" page u64                      page of the change log, in its own column family
 //! 3 data       the client's key                  a value (above)
-//! 4 timer      the client's key                  a version 1 value whose revision field is reused
-//!                                                for the time at which the timer is due
+//! 4 timer      the client's key                  a timer (`expiry/timer.rs`)
 //! 6 page       escaped client's key, page u64    a page of a Redis collection, without a header
 //! ```
 

@@ -23,17 +23,6 @@ pub struct StoredValue<'v> {
 }
 
 impl<'v> StoredValue<'v> {
-    /// Returns a timer row, which schedules the expiry of a key. It has its due time in place of
-    /// the revision, and does not itself expire.
-    pub fn timer(due: u64) -> StoredValue<'v> {
-        StoredValue {
-            revision: due,
-            expires_at: NEVER,
-            value_type: ValueType::String,
-            bytes: &[],
-        }
-    }
-
     #[inline]
     pub fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
         StoredValue::decode(row)

@@ -20,9 +20,12 @@ use std::ops::Range;
 use rocksdb::WriteBatch;
 
 use super::change_log_family::CHANGE_LOG_FAMILY_ID;
-use super::keys::{METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, page_prefix};
+use super::keys::{
+    METADATA_PREFIX, PREFIX_BYTES, Prefix, is_change_log_page, page_prefix, timer_prefix,
+};
 use super::value::StoredValue;
-use crate::store::apply::overlay::Overlay;
+use crate::store::apply::overlay::{Overlay, Value};
+use crate::store::expiry::timer::Timer;
 
 const COUNT_OFFSET: usize = 8;
 const HEADER_BYTES: usize = 12;
@@ -149,6 +152,10 @@ impl WriteBatchBuilder {
         self.put(prefix, key, &header[..length], value.bytes);
     }
 
+    pub(in crate::store) fn put_timer(&mut self, keyspace: u32, key: &[u8], timer: Timer<'_>) {
+        timer.encode(|[head, rest]| self.put(&timer_prefix(keyspace), key, head, rest));
+    }
+
     #[inline]
     pub fn delete(&mut self, prefix: &Prefix, key: &[u8]) {
         if is_change_log_page(prefix, key) {
@@ -221,7 +228,10 @@ impl WriteBatchBuilder {
                 continue; // superseded by a later write of the same key
             }
             if let Some(value) = overlay.stored_value(write) {
-                self.put_value(prefix, key, value);
+                match write.value {
+                    Value::Row(_) => self.put(prefix, key, /* header */ &[], value.bytes),
+                    _ => self.put_value(prefix, key, value),
+                }
                 let key_start = self.last_key_end - key.len() - PREFIX_BYTES;
                 self.put_keys.push(key_start..self.last_key_end);
             } else {

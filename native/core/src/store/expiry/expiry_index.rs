@@ -24,7 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::store::apply::overlay::{Overlay, Write};
+use super::timer::Timer;
+use crate::store::apply::overlay::Overlay;
 use crate::store::db::keys::NEVER;
 
 /// A due time that is always in the past.
@@ -95,11 +96,12 @@ impl ExpiryIndex {
             .min(self.checked_out_due)
     }
 
-    /// Accounts for timers that were just set in the open apply batch.
-    pub fn on_executed(&mut self, timers: &[Write]) {
-        for due in timers.iter().map(due_time) {
+    /// Accounts for the timers from position `start` on, which were just set in the open apply
+    /// batch.
+    pub fn on_executed(&mut self, timers: &Overlay, start: usize) {
+        for (_, due) in due_times(timers, start) {
             self.open_batch_due = self.open_batch_due.min(due);
-            self.new_timer_count += usize::from(due != NEVER);
+            self.new_timer_count += 1;
         }
     }
 
@@ -110,10 +112,8 @@ impl ExpiryIndex {
     /// Adds the timers of the closed apply batch, which are now readable in RocksDB. Returns
     /// `earliest_due()`.
     pub fn on_apply_batch_written(&mut self, timers: &Overlay) -> u64 {
-        for timer in timers.writes() {
-            if due_time(timer) != NEVER {
-                self.lower_due_time(timers.key(timer), due_time(timer));
-            }
+        for (key, due) in due_times(timers, 0) {
+            self.lower_due_time(key, due);
         }
         self.closed_batch_due = NEVER;
         self.earliest_due()
@@ -216,8 +216,10 @@ impl ExpiryIndex {
     }
 }
 
-/// Timers are buffered like key-value writes, with the due time in place of the revision. A write
-/// that deletes a timer yields `NEVER`, so it makes no span due.
-fn due_time(timer: &Write) -> u64 {
-    timer.revision
+/// Returns the key and the due time of each timer that is set from position `start` on.
+fn due_times(timers: &Overlay, start: usize) -> impl Iterator<Item = (&[u8], u64)> {
+    timers.writes()[start..].iter().filter_map(|write| {
+        let timer = Timer::parse(timers.value_bytes(write.value)?).ok()?;
+        Some((timers.key(write), timer.due))
+    })
 }

@@ -8,7 +8,7 @@ use crate::command::kind;
 use crate::store::apply::apply_state::SharedGroupState;
 use crate::store::batch_writer::CommandBatchWriter;
 use crate::store::db::keys::{NEVER, PREFIX_BYTES, timer_row_range_between};
-use crate::store::db::value::StoredValue;
+use crate::store::expiry::timer::Timer;
 use crate::store::shard::published::PublishedGroups;
 use crate::store::{ReadSnapshot, StoreError};
 
@@ -111,8 +111,7 @@ impl ExpirySearch {
         let mut new_spans: Vec<(Key, u64)> = vec![(span.first.clone(), NEVER)];
         let mut count = 0;
         while let Some((key, row)) = timers.item() {
-            // A timer row reuses the format of a value, with the due time in place of the revision.
-            let (key, due) = (&key[PREFIX_BYTES..], StoredValue::parse(row)?.revision);
+            let (key, due) = (&key[PREFIX_BYTES..], Timer::parse(row)?.due);
             if count > 0 && count % TIMERS_PER_SPAN == 0 {
                 if self.is_at_limit() {
                     // The unscanned rest keeps the old due time.

@@ -4,4 +4,5 @@
 pub(super) mod clock;
 pub(super) mod expiry_index;
 pub(super) mod expiry_search;
+pub(super) mod timer;
 pub(super) mod ttl;

@@ -20,6 +20,7 @@
 //! Assumes: values are read through `StagedData::current` or `StoredValue::parse_if_live`.
 //! Tested:  tests/store/expiry.rs
 
+use super::timer::Timer;
 use crate::store::StoreError;
 use crate::store::apply::locks::{load_lock_state, save_lock_state};
 use crate::store::apply::results::Outcome;
@@ -74,13 +75,9 @@ pub(in crate::store) fn expire(
 
 /// Makes the timer of `key` due a little later, and keeps the contents of its row.
 fn postpone_timer(data: &mut StagedData<'_>, key: &[u8]) -> Result<(), StoreError> {
-    let timer = data.timer(key)?;
-    let contents = match timer.stored(data.timers) {
-        Some(stored) => stored.bytes.to_vec(),
-        None => Vec::new(),
-    };
-    data.budget.charge(contents.len());
+    let lock_state = &data.lock_state(key)?;
+    data.budget.charge(lock_state.len());
     let due = data.clock.ttl_time() + LOCKED_KEY_RETRY_MS;
-    data.timers.put(key, due, &contents);
+    data.set_timer(key, Timer { due, lock_state });
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::command::{ParsedScan, parse_changes, parse_scan};
 use crate::store::StoreError;
 use crate::store::db::keys::{
-    EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, PREFIX_BYTES, USERS_KEY, data_row_range_between,
+    EVENTS_KEY, IDEMPOTENCY_TOTALS_KEY, NEVER, PREFIX_BYTES, USERS_KEY, data_row_range_between,
     event_row_range, group_prefix,
 };
 use crate::store::db::value::StoredValue;
@@ -187,18 +187,17 @@ fn event_page(snapshot: &ReadSnapshot) -> Result<ScanPageWriter, StoreError> {
     let mut page = ScanPageWriter::default();
     let mut rows = snapshot.iterator(event_row_range(snapshot.descriptor().group_keyspace.id()));
     while let Some((key, row)) = rows.item() {
-        let stored = StoredValue::parse(row)?;
-        page.push(
-            &key[PREFIX_BYTES..],
-            stored.revision,
-            stored.expires_at,
-            stored.value_type,
-            stored.bytes,
-        );
+        push_internal_row(&mut page, &key[PREFIX_BYTES..], row);
         rows.advance();
     }
     rows.status()?;
     Ok(page)
+}
+
+/// Adds a row that is not a `StoredValue`. The entry's value is the whole row, and it has no
+/// revision.
+fn push_internal_row(page: &mut ScanPageWriter, key: &[u8], row: &[u8]) {
+    page.push(key, 0, NEVER, eraft_redis::ValueType::String, row);
 }
 
 /// Reads one page of the keys in `[first, end)`. `first` is the lower bound even in a reverse scan,
@@ -304,6 +303,10 @@ fn group_row_page(
         &group_prefix(snapshot.descriptor().group_keyspace.id()),
         key,
     )? {
+        if key != USERS_KEY {
+            push_internal_row(&mut page, key, if keys_only { &[] } else { &row });
+            return Ok(page);
+        }
         let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
         page.push(

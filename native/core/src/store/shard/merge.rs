@@ -10,7 +10,7 @@
 //! entry would let its request run again.
 
 use super::published::PublishedGroups;
-use crate::store::apply::idempotency::queue_row_range_from;
+use crate::store::apply::idempotency::{QueuedEntry, queue_row_range_from};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     HALTED_RUNS_TAG, METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG,
@@ -94,10 +94,14 @@ fn rebase_idempotency_keys(
     while ttl_shift_ms > 0 && rows.item().is_some() {
         batch.start();
         while let Some((key, row)) = rows.item().filter(|_| batch.bytes() < BATCH_BYTES) {
-            let mut stored = StoredValue::parse(row)?;
-            // These rows hold their expiry time in the revision field.
-            stored.revision = stored.revision.saturating_add(ttl_shift_ms);
-            batch.put_value(&group_prefix(keyspace), &key[PREFIX_BYTES..], stored);
+            let mut queued = QueuedEntry::parse(row)?;
+            queued.expires_at = queued.expires_at.saturating_add(ttl_shift_ms);
+            batch.put(
+                &group_prefix(keyspace),
+                &key[PREFIX_BYTES..],
+                /* header */ &[],
+                &queued.encode(),
+            );
             rows.advance();
         }
         database.write(batch.finish(), /* no_slowdown */ false)?;

@@ -16,6 +16,7 @@ use crate::store::db::keys::{
 };
 use crate::store::db::keyspace::Keyspace;
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::timer::Timer;
 use crate::store::txn::lock_table::{IMPORTED_LOCK_TAG, PREPARED_LOCK_TAG, is_valid_txn_lock_row};
 
 /// A replacement state that is still being written. `data_keyspace` holds the client keys, and
@@ -30,6 +31,7 @@ pub struct StagedState {
 /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
 /// `key` excludes the keyspace id.
 pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    let is_valid_key = |key: &[u8]| (1..=limits::KEY_BYTES_MAX).contains(&key.len());
     match key {
         [KIND_GROUP, SESSION_ROW_TAG, id @ ..] => id.len() == 8 && is_valid_session(value),
         [KIND_GROUP, SESSION_RESULT_TAG, session_and_sequence @ ..] => {
@@ -46,14 +48,17 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
             number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
         [KIND_GROUP, suffix @ ..] if suffix == USERS_KEY => is_valid_value(value),
-        [KIND_GROUP, suffix @ ..] => StoredValue::parse(value).is_ok_and(|stored| {
-            is_valid_idempotency_row(suffix, stored.bytes)
-                || is_valid_event_row(suffix, stored.bytes)
-                || is_valid_script_row(suffix, stored.bytes)
-                || is_valid_halted_runs_row(suffix, stored.bytes)
-        }),
-        [KIND_DATA | KIND_TIMER, suffix @ ..] => {
-            (1..=limits::KEY_BYTES_MAX).contains(&suffix.len()) && is_valid_value(value)
+        [KIND_GROUP, suffix @ ..] => {
+            is_valid_idempotency_row(suffix, value)
+                || is_valid_event_row(suffix, value)
+                || is_valid_script_row(suffix, value)
+                || is_valid_halted_runs_row(suffix, value)
+        }
+        [KIND_DATA, suffix @ ..] => is_valid_key(suffix) && is_valid_value(value),
+        [KIND_TIMER, suffix @ ..] => {
+            is_valid_key(suffix)
+                && Timer::parse(value)
+                    .is_ok_and(|timer| timer.lock_state.len() <= limits::VALUE_BYTES_MAX)
         }
         [KIND_PAGE, suffix @ ..] => {
             split_page_key(suffix).is_some()

@@ -23,9 +23,9 @@ use crate::store::StoreError;
 use crate::store::apply::delete_range::RangeScanner;
 use crate::store::apply::staged_data::StagedData;
 use crate::store::db::database::Database;
-use crate::store::db::keys::{NEVER, data_prefix, page_key, timer_prefix};
-use crate::store::db::value::StoredValue;
+use crate::store::db::keys::{NEVER, data_prefix, page_key};
 use crate::store::db::write_batch::WriteBatchBuilder;
+use crate::store::expiry::timer::Timer;
 use crate::store::shard::published::PublishedGroups;
 
 #[derive(Default)]
@@ -254,9 +254,7 @@ pub(super) fn write_item(
     write.is_ttl_only = state == ItemState::Touched;
     match (state, entry.expires_at) {
         // The key's TTL was removed, so delete its timer.
-        (ItemState::Touched, NEVER) => {
-            data.timers.delete(key, /* new due time */ NEVER)
-        }
+        (ItemState::Touched, NEVER) => data.timers.delete_row(key),
         (_, expires_at) => data.set_expiry_of_last_write(key, expires_at),
     }
 }
@@ -298,8 +296,7 @@ pub(in crate::store) fn resolve_txn_locks_offline(
                 _ => batch.put_value(&data_prefix(keyspace), key, entry),
             }
             if entry.expires_at != NEVER {
-                let timer = StoredValue::timer(entry.expires_at);
-                batch.put_value(&timer_prefix(keyspace), key, timer);
+                batch.put_timer(keyspace, key, Timer::at(entry.expires_at));
             }
         }
     }

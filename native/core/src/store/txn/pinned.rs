@@ -8,6 +8,7 @@ use super::lock_table::TxnLocks;
 use super::payload::{ItemState, TxnPayload, decode_items};
 use crate::store::db::keys::{NEVER, Prefix, data_prefix, page_key, page_prefix, timer_prefix};
 use crate::store::db::value::StoredValue;
+use crate::store::expiry::timer::Timer;
 use crate::store::read::rows::PendingRows;
 
 /// On a participant, adds to `rows` the rows that applying this chunk of a write set would
@@ -33,8 +34,8 @@ pub(in crate::store) fn add_pending_rows(
         let row = (item.state != ItemState::Absent).then(|| encode_row(item.stored));
         rows.insert(row_key(data_prefix(keyspace)), row);
         if item.stored.expires_at != NEVER {
-            let timer = StoredValue::timer(item.stored.expires_at);
-            rows.insert(row_key(timer_prefix(keyspace)), Some(encode_row(timer)));
+            let timer = Timer::at(item.stored.expires_at).encode(|parts| parts.concat());
+            rows.insert(row_key(timer_prefix(keyspace)), Some(timer));
         }
     }
     Some(())
