@@ -36,7 +36,7 @@ export class StorageDriver {
   static async open(dir: string): Promise<StorageDriver> {
     let driver: StorageDriver | undefined;
     const onProgress = (): void => driver?.notifyProgress();
-    driver = new StorageDriver(await openStorage({ dir, nodeId: 1,  onProgress }));
+    driver = new StorageDriver(await openStorage({ dir, nodeId: 1, onProgress }));
     return driver;
   }
 
@@ -88,7 +88,8 @@ export class StorageDriver {
   /** Returns the pending command results. The buffer is reused, so it is valid only until the next call. */
   takeResults(): Uint8Array {
     const output = this.storage.stateMachine.takeResults(this.#results, 0);
-    if (output.kind === 'tooSmall') throw new BenchError(`the results (${output.bytesNeeded} bytes) do not fit into the result buffer`);
+    if (output.kind === 'tooSmall')
+      throw new BenchError(`the results (${output.bytesNeeded} bytes) do not fit into the result buffer`);
     return this.#results.subarray(0, output.bytes);
   }
 

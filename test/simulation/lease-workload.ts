@@ -1,5 +1,6 @@
 // The workload of runs with read leases. It reads the main workload's keys on random nodes as an embedding application
-// does: directly from the storage engine, or with a frame. All reads join the main history. It also changes the setting.
+// does: directly from the storage engine, or with a frame. All reads join the main history. It also changes the
+// setting.
 import { Prng } from '../../ts/simulation/prng.js';
 import { decodeResponse, readFrame } from '../support/simulated/frames.js';
 import { withGroup } from '../support/simulated/shards.js';

@@ -48,9 +48,9 @@ export class ObservedStateMachine implements StateMachine {
   }
 
   read(...args: Parameters<StateMachine['read']>): Output {
-  const output = this.#inner.read(...args);
-  this.#observer.onWorkQueued();
-  return output;
+    const output = this.#inner.read(...args);
+    this.#observer.onWorkQueued();
+    return output;
   }
 
   scan(group: number, tag: number, request: Uint8Array, start: number, end: number): void {

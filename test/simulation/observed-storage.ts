@@ -8,7 +8,9 @@ import type {
   DurableLog,
   GroupRecovery,
   IncarnationStore,
-  LogStore, Output, ReplicaTombstone,
+  LogStore,
+  Output,
+  ReplicaTombstone,
   SplitChild,
   StateMachine,
   Storage,
@@ -97,9 +99,10 @@ export class ObservedStorage implements Storage {
   }
 
   takeResponses(out: Uint8Array, outStart: number): Output {
-  const output = this.#inner.takeResponses(out, outStart);
-  if (output.kind === 'written') this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, output.bytes));
-  return output;
+    const output = this.#inner.takeResponses(out, outStart);
+    if (output.kind === 'written')
+      this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, output.bytes));
+    return output;
   }
 
   /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
@@ -157,5 +160,4 @@ export class ObservedStorage implements Storage {
   failOperation(n: number, fault: DiskFault): void {
     this.#inner.failOperation(n, fault);
   }
-
 }

@@ -52,9 +52,11 @@ export function setMemoryDiskSessionLimit(name: string, sessions: number): void 
 /**
  * Simulates bit rot on a closed in-memory disk by flipping a few bits in one WAL frame (a checksummed write), which
  * `seed` selects. A frame is eligible only if later WAL data proves that it was durable; otherwise recovery could
- * mistake the damage for a torn write. Returns a one-line description of the damage, or undefined if no frame is eligible.
+ * mistake the damage for a torn write. Returns a one-line description of the damage, or undefined if no frame is
+ * eligible.
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */
-export function corruptMemoryDisk(name: string, seed: number): string | undefined { return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed)) ?? undefined;
+export function corruptMemoryDisk(name: string, seed: number): string | undefined {
+  return callNative(() => loadAddon().Engine.corruptMemoryDisk(name, seed)) ?? undefined;
 }

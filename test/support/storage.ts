@@ -20,7 +20,9 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
   BATCH_HEADER_BYTES,
-  type Lookup, openStorage, RECORD_HEADER_BYTES,
+  type Lookup,
+  openStorage,
+  RECORD_HEADER_BYTES,
   RECORD_KINDS,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,

@@ -35,7 +35,7 @@ export class RequestTags {
 
   /** Calls every pending handler with an error, because no more responses will arrive. */
   failAll(error: EraftError): void {
-  for (const [tag] of this.#handlers.entries()) this.release(tag)?.(error, new Uint8Array(0), 0, 0);
+    for (const [tag] of this.#handlers.entries()) this.release(tag)?.(error, new Uint8Array(0), 0, 0);
   }
 
   #advance(): void {
@@ -65,7 +65,8 @@ export class StorageResponses {
   drain(): void {
     for (;;) {
       const output = this.#storage.takeResponses(this.#buffer, /* outStart */ 0);
-      if (output.kind === 'tooSmall') this.#buffer = new Uint8Array(Math.max(output.bytesNeeded, 2 * this.#buffer.length));
+      if (output.kind === 'tooSmall')
+        this.#buffer = new Uint8Array(Math.max(output.bytesNeeded, 2 * this.#buffer.length));
       else if (output.bytes === 0) break;
       else this.#dispatch(output.bytes);
     }

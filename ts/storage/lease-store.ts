@@ -32,4 +32,3 @@ export interface LeaseStore {
   /** Returns the number of keys that `StateMachine.getLeased` has read on all threads, or 0 after `close`. */
   readCount(): number;
 }
-

@@ -31,8 +31,8 @@ export interface LogStore {
   /**
    * Verifies the encoded batch of client commands in bytes[start..end). Returns its number of commands, counting a
    * transaction as one.
-    *
-    * @throws {@link EraftError} `ERAFT_BAD_REQUEST`, or the code of the limit that the batch exceeds.
+   *
+   * @throws {@link EraftError} `ERAFT_BAD_REQUEST`, or the code of the limit that the batch exceeds.
    */
   verifyBatch(bytes: Uint8Array, start: number, end: number): number;
   /**
@@ -88,8 +88,8 @@ export interface LogStore {
    * only whole records and at most `maxBytes`, but at least one record.
    *
    * @returns A miss if `from` is not in memory, in which case use `fetch`.
-    */
-   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): Lookup;
+   */
+  readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): Lookup;
   /**
    * Like `readTail`, but reads from disk and verifies checksums. The records arrive through `Storage.takeResponses`,
    * labeled with `tag`, a request id that the caller chooses.

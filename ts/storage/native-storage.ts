@@ -17,7 +17,6 @@ import type { Storage } from './storage.js';
 /** The methods of an `Engine`, bound to it. Most implement the method of the same name in `Storage` or its parts. */
 type BoundEngine = Omit<Engine, 'token'>;
 
-
 /** The number of values that the addon's `poll` writes. `bindPoll` shows their order. */
 const PROGRESS_FIELD_COUNT = 13;
 
@@ -29,7 +28,9 @@ const PROGRESS_FIELD_COUNT = 13;
  */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
   const callback = new ProgressCallback(options.onProgress);
-  return awaitNative(async () => bindStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback));
+  return awaitNative(async () =>
+    bindStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback),
+  );
 }
 
 /**

@@ -67,8 +67,9 @@ export interface StorageTuning {
    */
   readonly responsesBytesMax: number;
   /**
-   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands count
-   * as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared directory.
+   * RocksDB is flushed after this many log bytes were applied, so that the log can be compacted. Expensive commands
+   * count as more than their size, which bounds the replay after a crash. Default: 128 MiB, or 1 MiB for a shared
+   * directory.
    */
   readonly flushLogBytes: number;
   /** The maximum number of RocksDB snapshots that scans may hold at a time. Default: 64. */
@@ -127,9 +128,9 @@ export interface StorageOptions extends Optional<StorageTuning> {
   readonly dir: string;
   /**
    * The node id, from 1 to 2^32 - 1. Default: the id stored in the directory. An empty directory then fails
-    * with `ERAFT_DATA_MISSING`.
-    */
-   readonly nodeId?: number | undefined;
+   * with `ERAFT_DATA_MISSING`.
+   */
+  readonly nodeId?: number | undefined;
   /**
    * The directory id, which distinguishes this data directory from any other with the same node id, as 16 hex digits.
    * Used only if the directory is new. Default: random.
@@ -137,9 +138,9 @@ export interface StorageOptions extends Optional<StorageTuning> {
   readonly directoryId?: string | undefined;
   /**
    * A hash of the cluster's name and initial node ids, as 32 hex digits, like etcd's initial cluster token. Default:
-    * the stored id, or a random one for a new single-node store.
-    */
-   readonly bootstrapId?: string | undefined;
+   * the stored id, or a random one for a new single-node store.
+   */
+  readonly bootstrapId?: string | undefined;
   /**
    * Called when `Storage.poll` has something new to report, at most once until the next `poll`. It does not keep the
    * process alive, and is never called in stepped mode.
@@ -188,7 +189,8 @@ export function toEngineOptions(options: Omit<StorageOptions, 'onProgress'>): En
     directoryId: options.directoryId,
     bootstrapId: options.bootstrapId,
     entropy: options.entropy ?? randomBytes(32).toString('hex'),
-    mode: options.mode ?? 'threads', memoryDisk: options.memoryDisk,
+    mode: options.mode ?? 'threads',
+    memoryDisk: options.memoryDisk,
     mustExist: options.mustExist ?? false,
     trackIncarnations: options.trackIncarnations ?? options.repair ?? false,
     repair: options.repair ?? false,

@@ -1,5 +1,6 @@
-// The outcomes of synchronous reads. The addon returns each as one number, `4 * field + tag`, because creating an object
-// through Node-API would cost more than the call (native/binding/src/convert.rs). Only this file decodes those numbers.
+// The outcomes of synchronous reads. The addon returns each as one number, `4 * field + tag`, because creating an
+// object through Node-API would cost more than the call (native/binding/src/convert.rs). Only this file decodes those
+// numbers.
 
 /** The outcome of a call that writes to the caller's buffer. If that is too small, the call has done nothing. */
 export type Output =

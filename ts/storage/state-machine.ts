@@ -17,7 +17,6 @@ export const BATCH_HEADER_BYTES = 8;
  */
 export const RESPONSE_HEADER_BYTES = 16;
 
-
 /**
  * A group's key range [start, end), in which an empty bound means unbounded. `system` is true if the group holds
  * cluster metadata instead of user keys. `bytes` is its approximate size on disk.
@@ -68,8 +67,8 @@ export interface StateMachine {
    * Moves queued command results to `out` in log order, as whole result records. Each is a header of
    * RESULT_RECORD_HEADER_BYTES, followed by one { length u32, zero u32, ResultBatch, padding to 8 } per client batch in
    * the entry.
-    */
-   takeResults(out: Uint8Array, outStart: number): Output;
+   */
+  takeResults(out: Uint8Array, outStart: number): Output;
   /**
    * Serves the ReadBatches in buffer[start..end) in order from one RocksDB snapshot, as many as fit into `out`. The
    * input is a sequence of { length u32, tag u32, ReadBatch, padding to 8 }, and the output has the same framing with
@@ -77,8 +76,8 @@ export interface StateMachine {
    *
    * A length of zero in the output means that the batch missed the caches or is malformed. Its ReadResult or error then
    * arrives later through `Storage.takeResponses`, still from the same snapshot.
-    */
-   read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): Output;
+   */
+  read(group: number, buffer: Uint8Array, start: number, end: number, out: Uint8Array, outStart: number): Output;
   /**
    * Reads one page for the ScanRequest in buffer[start..end). The ScanPage arrives through `Storage.takeResponses`,
    * under `tag`.
@@ -217,14 +216,15 @@ export class ResultCursor {
       this.#replaceBuffer(Math.max(output.bytesNeeded, 2 * this.buffer.length));
       return this.#refill();
     }
-    if (output.bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX) this.#replaceBuffer(RESULT_BUFFER_BYTES);
+    if (output.bytes === 0 && this.buffer.length > RESULT_BUFFER_RETAINED_BYTES_MAX)
+      this.#replaceBuffer(RESULT_BUFFER_BYTES);
     this.#entryEnd = 0;
     this.#filledBytes = output.bytes;
     return output.bytes > 0;
-    }
+  }
 
-    #replaceBuffer(bytes: number): void {
+  #replaceBuffer(bytes: number): void {
     this.buffer = new Uint8Array(bytes);
     this.#view = new DataView(this.buffer.buffer);
-    }
+  }
 }

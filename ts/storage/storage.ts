@@ -132,8 +132,8 @@ export interface Storage {
    * offset `outStart`. Each is { length u32, tag u32, status u32, zero u32, bytes, padding to a multiple of 8 bytes }.
    * The tag is the request id that the caller passed to the operation. A nonzero status is the numeric code of an
    * error, and the bytes are its message. Only whole responses are written.
-    */
-   takeResponses(out: Uint8Array, outStart: number): Output;
+   */
+  takeResponses(out: Uint8Array, outStart: number): Output;
   /**
    * Records that the node has started to take part in its cluster, and blocks until that is durable. Called once in a
    * node's life, before its first vote or acknowledgement.

@@ -49,8 +49,9 @@ pub fn to_js_number(value: u64) -> f64 {
     value as f64
 }
 
-/// Encodes one variant of a union as the number `4 * field + tag`, because creating an object through
-/// Node-API would cost more than the call that returns it. ts/storage/outcomes.ts decodes it.
+/// Encodes one variant of a union as the number `4 * field + tag`, because creating an object
+/// through Node-API would cost more than the call that returns it. ts/storage/outcomes.ts decodes
+/// it.
 fn tagged(tag: u64, field: u64) -> f64 {
     to_js_number(4 * field + tag)
 }

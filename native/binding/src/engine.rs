@@ -126,7 +126,8 @@ impl Engine {
         Ok(Uint8Array::new(engine::memory_membership_record(&name)?))
     }
 
-    /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the limit.
+    /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each, or removes the
+    /// limit.
     #[napi(catch_unwind)]
     pub fn set_memory_disk_capacity(name: String, bytes: Option<u32>) -> Result<()> {
         Ok(engine::limit_memory_disk(&name, bytes.map(u64::from))?)
@@ -793,8 +794,8 @@ impl Engine {
     }
 
     /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
-    /// arrives when the install is durable. If `conf` is given, it is recorded as of `index`, instead
-    /// of the snapshot's configuration.
+    /// arrives when the install is durable. If `conf` is given, it is recorded as of `index`,
+    /// instead of the snapshot's configuration.
     #[napi(catch_unwind)]
     pub fn install_snapshot(
         &self,

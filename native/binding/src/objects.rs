@@ -62,8 +62,8 @@ pub struct EngineGroup {
     pub last_time: f64,
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
-    /// The log index up to which `conf`, the encoded Raft configuration that was saved last, accounts
-    /// for the configuration entries.
+    /// The log index up to which `conf`, the encoded Raft configuration that was saved last,
+    /// accounts for the configuration entries.
     pub conf_index: f64,
     pub conf: Option<Uint8Array>,
     /// The configuration entries in the log after `confIndex`, committed or not, in ascending
@@ -355,21 +355,20 @@ pub struct EngineSnapshot {
     /// The lowest revision (a per-group command counter, as in etcd) that the next entry may use.
     pub next_revision: f64,
     /// The encoded Raft configuration, if one was saved.
-        pub conf: Option<Uint8Array>,
-        /// The key range is `start..end`. An empty bound is unbounded.
-        pub start: Uint8Array,
-        pub end: Uint8Array,
-        /// True if the range holds cluster metadata instead of client keys.
-        pub system: bool,
-    }
+    pub conf: Option<Uint8Array>,
+    /// The key range is `start..end`. An empty bound is unbounded.
+    pub start: Uint8Array,
+    pub end: Uint8Array,
+    /// True if the range holds cluster metadata instead of client keys.
+    pub system: bool,
+}
 
-    impl From<SnapshotInfo> for EngineSnapshot {
-        fn from(info: SnapshotInfo) -> EngineSnapshot {
-            EngineSnapshot {
-                start: Uint8Array::new(info.key_range.start),
-                end: Uint8Array::new(info.key_range.end),
-                system: info.key_range.system,
+impl From<SnapshotInfo> for EngineSnapshot {
+    fn from(info: SnapshotInfo) -> EngineSnapshot {
         EngineSnapshot {
+            start: Uint8Array::new(info.key_range.start),
+            end: Uint8Array::new(info.key_range.end),
+            system: info.key_range.system,
             id: Hex(&info.id).to_string(),
             index: to_js_number(info.index),
             term: to_js_number(info.term),

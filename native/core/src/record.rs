@@ -1,9 +1,9 @@
 //! A *record* is the encoding of one Raft log entry. The same bytes are stored on the leader's
 //! disk, sent over the network, stored on the follower's disk and applied to the state machine.
 //!
-//! `seal_payload` fills in the header and checksum of a record. `parse` and `records` verify bytes from a
-//! disk or a peer, and return views without copying. The leader computes the checksum once, and it
-//! is verified on every receipt and every disk read.
+//! `seal_payload` fills in the header and checksum of a record. `parse` and `records` verify bytes
+//! from a disk or a peer, and return views without copying. The leader computes the checksum once,
+//! and it is verified on every receipt and every disk read.
 //!
 //! The `command` module interprets payloads, and the `wal` module stores records.
 //!
@@ -94,8 +94,9 @@ pub const fn padded_size(payload_bytes: usize) -> usize {
 /// `RECORD_HEADER_BYTES`.
 ///
 /// ```text
-/// 0        4        8         9      10      12      16      24     32     40               48      52     56
-/// | crc32c | length | version | kind | flags | group | index | term | time | first revision | count | zero | payload … | zero … |
+/// 0        4        8         9      10      12      16      24     32     40               48    
+///  52     56 | crc32c | length | version | kind | flags | group | index | term | time | first
+///  revision | count | zero | payload … | zero … |
 /// ```
 /// Integers are little-endian. `length` is the size of the payload only. `crc32c` covers all
 /// following bytes, including the padding. `kind` is never 0, so the zeros of a preallocated file

@@ -7,7 +7,7 @@ import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../../ts/proto/split-record.js';
-import {  RECORD_HEADER_BYTES, RECORD_KINDS } from '../../../ts/storage/index.js';
+import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../../ts/storage/index.js';
 import { encodeFramedBatch, GROUP, makeTempDir, putBatch, StorageDriver } from '../../support/storage.js';
 
 /** An encoded Raft configuration, which the storage engine treats as opaque bytes. */

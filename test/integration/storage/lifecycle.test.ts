@@ -43,7 +43,7 @@ async function runChild(dir: string, scenario: string): Promise<[number | null, 
 
 test('storage opens with default options, close() is idempotent, and later calls fail with ERAFT_CLOSED', async (t) => {
   const dir = makeTempDir(t);
-  const storage = await openStorage({ dir, nodeId: 1,  onProgress: () => undefined });
+  const storage = await openStorage({ dir, nodeId: 1, onProgress: () => undefined });
   assert.deepEqual(
     [storage.identity.uninitialized, storage.identity.nodeId, storage.recoveredGroups().length],
     [true, 1, 0],
@@ -125,7 +125,7 @@ test('opening fails for the directory of another node or cluster, and for a regu
 
 test('invalid options are rejected with the reason', async (t) => {
   const dir = makeTempDir(t);
-  const options = { dir, nodeId: 1,  ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined };
+  const options = { dir, nodeId: 1, ...SMALL_STORAGE_OPTIONS, onProgress: () => undefined };
   // A bootstrap id has 32 hex digits, and a WAL segment's size is a multiple of 4096.
   await assert.rejects(openStorage({ ...options, bootstrapId: 'abc' }), errorWithCode('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...options, segmentBytes: 5000 }), errorWithCode('ERAFT_CONFIG', /4096/));

@@ -16,13 +16,10 @@ import { FRAME_HEADER_BYTES } from '../../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
+import { RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../../ts/storage/index.js';
 import {
-  RECORD_INFO,
-  RECORD_INFO_LENGTH,
-  RECORD_KINDS,
-} from '../../../ts/storage/index.js';
-import {
-  bytesWritten, encodeFramedBatch,
+  bytesWritten,
+  encodeFramedBatch,
   fullScanRequest,
   GROUP,
   makeTempDir,
@@ -86,7 +83,10 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
   assert.equal(driver.storage.log.inspectRecords(records, 0, records.length, out), 3);
   const assertRejected = (bytes: Uint8Array, fields: Float64Array): void =>
-    assert.throws(() => driver.storage.log.inspectRecords(bytes, 0, bytes.length, fields), errorWithCode('ERAFT_BAD_REQUEST'));
+    assert.throws(
+      () => driver.storage.log.inspectRecords(bytes, 0, bytes.length, fields),
+      errorWithCode('ERAFT_BAD_REQUEST'),
+    );
   // Flip a bit at the start of the last record, further inside it, and at its end.
   for (const offset of [lastRecordOffset, lastRecordOffset + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
@@ -147,7 +147,8 @@ test('reads from memory return synchronously, and scans and log fetches return a
     encodeFramedBatch(8, encodeReadBatch('a')),
   ]);
   const out = new Uint8Array(4096);
-  const readInto = (buffer: Uint8Array, start = 0) => stateMachine.read(GROUP, requests, 0, requests.length, buffer, start);
+  const readInto = (buffer: Uint8Array, start = 0) =>
+    stateMachine.read(GROUP, requests, 0, requests.length, buffer, start);
   const refused = readInto(out.subarray(0, 8));
   assert.ok(refused.kind === 'tooSmall' && refused.bytesNeeded > 8);
   const { bytesNeeded } = refused;

@@ -19,13 +19,13 @@ import {
   type Storage,
 } from '../../../ts/storage/index.js';
 import {
+  bytesWritten,
   fullScanRequest,
   GROUP,
   makeTempDir,
   putBatch,
   SMALL_STORAGE_OPTIONS,
   StorageDriver,
-bytesWritten,
 } from '../../support/storage.js';
 import { errorWithCode } from './error-matcher.js';
 

@@ -161,11 +161,7 @@ function coverageFields(path: string, defect: string | undefined): Field[] {
 /** Formats the result as text. `--json` prints more fields. */
 function formatInspected(result: InspectionResult, path: string): string {
   if (result.kind === 'snapshot')
-    return formatFields([
-      ...snapshotFields(result),
-      ...createdFields(result),
-      ...coverageFields(path, result.defect),
-    ]);
+    return formatFields([...snapshotFields(result), ...createdFields(result), ...coverageFields(path, result.defect)]);
   if (result.kind === 'backup') return formatBackup(result);
   if (result.kind === 'log') return formatLog(result, '');
   const header = formatFields([

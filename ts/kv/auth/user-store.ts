@@ -64,7 +64,7 @@ export class UserStore {
     if (cluster.metaReplica.leader === 0) return false;
     const readLatest = (row: MetaRow) =>
       client.request(encodeUsersScan(/* keysOnly */ true, row), FRAME.scanPage, hasRow);
-          return (await Promise.all(META_ROWS.map(readLatest))).includes(true);
+    return (await Promise.all(META_ROWS.map(readLatest))).includes(true);
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */

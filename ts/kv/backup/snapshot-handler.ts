@@ -46,7 +46,9 @@ export class SnapshotHandler {
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const files = this.#provider.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-    const streamId = await fromCallback<number>((done) => files.openStream(done, { snapshotId: snapshotId || undefined, group, content }));
+    const streamId = await fromCallback<number>((done) =>
+      files.openStream(done, { snapshotId: snapshotId || undefined, group, content }),
+    );
     try {
       for (;;) {
         const bytes = await fromCallback<Uint8Array>((done) => files.readStream(streamId, done));

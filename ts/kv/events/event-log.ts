@@ -147,9 +147,9 @@ function eventsInPage(page: Uint8Array): NumberedEvent[] {
   const events: NumberedEvent[] = [];
   while (entries.next()) {
     // A row is `id u64 LE, event`.
-        const row = Buffer.from(entries.copyValue());
-        const event = eventFromRow(row.subarray(8));
-        if (event !== undefined) events.push({ ...event, id: Number(row.readBigUInt64LE()) });
+    const row = Buffer.from(entries.copyValue());
+    const event = eventFromRow(row.subarray(8));
+    if (event !== undefined) events.push({ ...event, id: Number(row.readBigUInt64LE()) });
   }
   events.sort((a, b) => b.id - a.id);
   // A retried write may be recorded twice, so keep its oldest event. A coalesced event also covers other writes.

@@ -46,9 +46,9 @@ export class ValueLookup {
     }
     if (lookup.kind === 'written') return this.#valueBuffer.slice(0, lookup.bytes);
     return lookup.kind === 'absent' ? undefined : null;
-    }
+  }
 
-    #readIntoBuffer(group: number, needsLease: boolean): Lookup {
+  #readIntoBuffer(group: number, needsLease: boolean): Lookup {
     return needsLease
       ? this.#stateMachine.getLeased(group, this.#key, this.#valueBuffer)
       : this.#stateMachine.getCached(group, this.#key, this.#valueBuffer);

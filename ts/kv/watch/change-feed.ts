@@ -196,9 +196,9 @@ export class ChangeFeed {
     this.#isScanning = true;
     this.#scanCount += 1;
     const tag = tags.register((error, bytes, start, end) => {
-    const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
-    if (error === undefined) this.#onScannedPage(body, position, applied);
-    else this.#fail(this.#watchers.atPosition(position), error);
+      const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
+      if (error === undefined) this.#onScannedPage(body, position, applied);
+      else this.#fail(this.#watchers.atPosition(position), error);
       this.#isScanning = false;
       this.#scanChanges();
     });

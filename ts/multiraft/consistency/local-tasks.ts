@@ -137,11 +137,11 @@ export class LocalTasks {
     const startedAt = this.#clock.now();
     this.#stepStartedAt = startedAt;
     const tag = this.#options.tags.register((error, bytes, start, end) => {
-    if (this.#isStopped) return;
-    this.#stepStartedAt = undefined;
-    // Only the last step has a payload. An overloaded engine has not started the step, so the digest is still valid.
-    const isFinished = error === undefined ? end > start : error.code !== 'ERAFT_OVERLOADED';
-    if (isFinished) this.#finish(task, outcomeOf(error, bytes, start, end));
+      if (this.#isStopped) return;
+      this.#stepStartedAt = undefined;
+      // Only the last step has a payload. An overloaded engine has not started the step, so the digest is still valid.
+      const isFinished = error === undefined ? end > start : error.code !== 'ERAFT_OVERLOADED';
+      if (isFinished) this.#finish(task, outcomeOf(error, bytes, start, end));
       this.#beginPause(this.#clock.now() - startedAt);
     });
     this.#options.snapshots.advanceDigest(task.request.group, tag);
@@ -180,12 +180,12 @@ export class LocalTasks {
     } else if (task.state === 'digesting') this.#options.snapshots.stopDigest(task.request.group);
     task.state = 'finished';
   }
+}
 
-  }
-
-  /** Converts a storage response whose payload is text. */
-  function outcomeOf(...[error, bytes, start, end]: Parameters<ResponseHandler>): Pick<ReplicaTaskReport, 'result' | 'problem'> {
-    if (error !== undefined) return { problem: error.message.slice(0, TASK_TEXT_LENGTH_MAX) };
-    return { result: Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX) };
-  }
-  
+/** Converts a storage response whose payload is text. */
+function outcomeOf(
+  ...[error, bytes, start, end]: Parameters<ResponseHandler>
+): Pick<ReplicaTaskReport, 'result' | 'problem'> {
+  if (error !== undefined) return { problem: error.message.slice(0, TASK_TEXT_LENGTH_MAX) };
+  return { result: Buffer.from(bytes.subarray(start, end)).toString().slice(0, TASK_TEXT_LENGTH_MAX) };
+}

@@ -112,7 +112,8 @@ export class Admission {
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId) ?? ''; this.#persistence = new MembershipPersistence({
+    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId) ?? '';
+    this.#persistence = new MembershipPersistence({
       metaGroupId,
       log: storage.log,
       clock,
@@ -258,7 +259,10 @@ export class Admission {
    * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with what this node
    * knows about the members. Without a `conf`, returns this node's own configuration.
    */
-  #confForSnapshot(conf: Uint8Array | undefined): Uint8Array { return conf === undefined ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
+  #confForSnapshot(conf: Uint8Array | undefined): Uint8Array {
+    return conf === undefined
+      ? this.membership.encode()
+      : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
   }
 
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */

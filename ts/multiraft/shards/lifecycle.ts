@@ -376,8 +376,8 @@ export class ReplicaLifecycle {
     this.#deleting.add(group);
     // `tag` identifies the callback that receives the storage engine's response.
     const tag = tags.register((error) => {
-    // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
-    if (error !== undefined) {
+      // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
+      if (error !== undefined) {
         this.#deletionsToRetry.push([group, replicaId]);
         return;
       }

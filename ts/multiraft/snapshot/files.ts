@@ -45,13 +45,13 @@ export interface SnapshotFiles {
   create(done: Callback<SnapshotInfo>): void;
   /**
    * Opens a snapshot as a stream for a backup, without storing a file, and passes the stream id to `done`.
-      * @param source - The stream contains the state of shard `group` in the cross-shard snapshot `snapshotId`, a
-      *   point-in-time view of several shards. Without that id, it contains the applied state.
-      */
-     openStream(
-       done: Callback<number>,
-       source: { readonly snapshotId: number | undefined; readonly group: number; readonly content: Uint8Array },
-     ): void;
+   * @param source - The stream contains the state of shard `group` in the cross-shard snapshot `snapshotId`, a
+   *   point-in-time view of several shards. Without that id, it contains the applied state.
+   */
+  openStream(
+    done: Callback<number>,
+    source: { readonly snapshotId: number | undefined; readonly group: number; readonly content: Uint8Array },
+  ): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
   readStream(stream: number, done: Callback<Uint8Array>): void;
   /** Must be called for every opened stream. */

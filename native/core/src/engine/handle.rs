@@ -649,8 +649,8 @@ impl EngineHandle {
         })
     }
 
-    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. It misses
-    /// if the read would need the disk, or acknowledged writes are not applied yet.
+    /// Reads a value into `out` without disk I/O, from RocksDB's memtables and block cache. It
+    /// misses if the read would need the disk, or acknowledged writes are not applied yet.
     pub fn get_cached(
         &self,
         group: u32,
@@ -792,8 +792,8 @@ impl EngineHandle {
         self.with_leases(|leases| leases.read_count.load(Ordering::Relaxed))
     }
 
-    /// Checks whether a `ReadBatch` can be served under the lease. Call it on the thread that submits
-    /// entries, so that no key becomes pending during the call.
+    /// Checks whether a `ReadBatch` can be served under the lease. Call it on the thread that
+    /// submits entries, so that no key becomes pending during the call.
     pub fn check_leased_read(&self, group: u32, batch: &[u8]) -> LeaseCheck {
         let check = |core: &Core| {
             let request = parse_read(batch).ok()?;

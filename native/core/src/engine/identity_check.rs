@@ -17,8 +17,8 @@ pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool,
     has_file(fs, dir, IDENTITY_FILE)
 }
 
-/// Begins a new incarnation, and records it durably if `track_incarnations` is set. Call this before
-/// the node sends any message.
+/// Begins a new incarnation, and records it durably if `track_incarnations` is set. Call this
+/// before the node sends any message.
 pub(super) fn begin_incarnation(
     fs: &dyn FileSystem,
     dir: &Path,

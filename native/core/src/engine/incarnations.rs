@@ -8,8 +8,8 @@
 //!
 //! ```text
 //! 0       8         12      16              20              24
-//! | magic | version | count | record length | reason length | ids u64 …, membership record …, rollback reason … | crc32c |
-//! ```
+//! | magic | version | count | record length | reason length | ids u64 …, membership record …,
+//! rollback reason … | crc32c | ```
 //! Little-endian; `count` is the number of ids, and lengths are in bytes. A corrupt or missing file
 //! counts as empty, so peers treat the node as rolled back.
 
@@ -42,8 +42,8 @@ pub struct Incarnations {
     /// This node's information about the other nodes, such as their latest incarnations. It is not
     /// a Raft configuration. TypeScript defines its format.
     pub membership_record: Vec<u8>,
-    /// The reason to suspect that this directory was rolled back. It is cleared once all Raft groups
-    /// have recovered the lost entries from their peers.
+    /// The reason to suspect that this directory was rolled back. It is cleared once all Raft
+    /// groups have recovered the lost entries from their peers.
     pub rollback_reason: Option<String>,
 }
 

@@ -3,7 +3,8 @@
 //! which votes and entries each group may have acknowledged.
 //!
 //! The file is made durable before repair changes any segment, and is kept until every group is
-//! repaired. A healthy WAL does not have this file. docs/internals/log-format.md specifies its bytes.
+//! repaired. A healthy WAL does not have this file. docs/internals/log-format.md specifies its
+//! bytes.
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
