@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::files::{CREATING_SUFFIX, RECEIVING_SUFFIX, snapshot_dir_path};
+use super::log_base::key_range_of;
 use crate::engine::error::EngineError;
 use crate::engine::os_error::{io_error, list_dir};
 use crate::snapshot::{
     Header, Reader, SnapshotError, SnapshotId, SnapshotKey, snapshot_key_from_name,
 };
+use crate::store::KeyRange;
 use crate::sys::FileSystem;
 
 /// An unused snapshot is kept this long, in case another follower needs it.
@@ -35,6 +37,7 @@ pub struct SnapshotInfo {
     pub next_revision: u64,
     /// The log index and the encoding of the group's Raft configuration, if one was saved.
     pub conf: Option<(u64, Vec<u8>)>,
+    pub key_range: KeyRange,
 }
 
 /// The complete snapshots, and the files waiting to be deleted. To *drop* a snapshot is to remove
@@ -241,6 +244,7 @@ impl SnapshotInfo {
             time: header.time,
             next_revision: header.next_revision,
             conf: header.conf.clone(),
+            key_range: key_range_of(header),
         }
     }
 }
