@@ -9,6 +9,7 @@ import type {
   GroupRecovery,
   IncarnationStore,
   LogStore,
+  Output,
   ReplicaTombstone,
   SplitChild,
   StateMachine,
@@ -97,10 +98,11 @@ export class ObservedStorage implements Storage {
     return this.#inner.failure();
   }
 
-  takeResponses(out: Uint8Array, outStart: number): number {
-    const bytes = this.#inner.takeResponses(out, outStart);
-    if (bytes > 0) this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, bytes));
-    return bytes;
+  takeResponses(out: Uint8Array, outStart: number): Output {
+    const output = this.#inner.takeResponses(out, outStart);
+    if (output.kind === 'written')
+      this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, output.bytes));
+    return output;
   }
 
   /** The random ids (incarnations) that the node has stored in its data directory, one for each time it started. */
@@ -157,10 +159,5 @@ export class ObservedStorage implements Storage {
   /** Injects `fault` into the n-th file operation from now. */
   failOperation(n: number, fault: DiskFault): void {
     this.#inner.failOperation(n, fault);
-  }
-
-  setCapacity(bytes: number): void {
-    this.#inner.setCapacity(bytes);
-    this.#observer.onWorkQueued();
   }
 }

@@ -88,7 +88,8 @@ async function inspect(storage: Storage, dir: string, lastWritten: Date | null) 
   const log = survivingLogOf(metaGroupState, storage.snapshots.latest(META_GROUP), storage.identity.nodeId);
   const survivingData = findSurvivingShards(storage);
   if (log.lastIndex === 0 || survivingData.shards.length === 0) throw noDataError(dir);
-  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that level.
+  // The cluster's feature level is like etcd's cluster version. `levelError` is empty if this build supports that
+  // level.
   const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
   if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
   const survivor = await inspectSurvivor(storage, metaGroupState, log, survivingData, lastWritten);
@@ -177,9 +178,8 @@ function singleNodeConf(
 
 /** Opens the directory under the identity that is stored in it. With `repair`, a corrupted log is accepted. */
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  // Node id 0 and an empty `bootstrapId` (which identifies the cluster) accept the stored ids. `trackIncarnations`
-  // records this start, as a normal start does; peers use those records to detect an outdated copy of the directory.
-  const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
+  // `trackIncarnations` records this start, as a normal start does.
+  const options = { dir, mustExist: true, trackIncarnations: true, repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });
   } catch (error) {

@@ -68,7 +68,7 @@ export class EventLoop {
   #pollStorage(): void {
     const { storage, scheduler, admission, storageResponses } = this.#options;
     const progress = storage.poll();
-    if (progress.failureCode !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
+    if (progress.hasFailed) throw storage.failure() ?? new Error('the storage engine has failed');
     scheduler.onProgress(progress);
     if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(storage.takeSplitChildren());
     this.#splitCount = progress.splitCount;
@@ -91,7 +91,8 @@ export class EventLoop {
       if (!this.#hasMoreWork(submittedWork)) break;
     }
     // A node whose meta log was damaged fetches it again (membership/repair.ts). Replaying that log could recreate a
-    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is durable.
+    // lost replica of the first shard under its old id, so the repair ends only once that replica's tombstone is
+    // durable.
     const canFinishRepair =
       metaReplica.isPersisted && (!admission.isPersistingRepair || lifecycle.tombstoneFirstShardIfLost());
     if (admission.advanceRepair(canFinishRepair)) scheduler.schedule(metaReplica);

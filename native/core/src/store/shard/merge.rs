@@ -10,7 +10,7 @@
 //! entry would let its request run again.
 
 use super::published::PublishedGroups;
-use crate::store::apply::idempotency::queue_row_range_from;
+use crate::store::apply::idempotency::{QueuedEntry, queue_row_range_from};
 use crate::store::db::database::Database;
 use crate::store::db::keys::{
     HALTED_RUNS_TAG, METADATA_PREFIX, PREFIX_BYTES, SESSION_RESULT_TAG, SESSION_ROW_TAG,
@@ -94,10 +94,14 @@ fn rebase_idempotency_keys(
     while ttl_shift_ms > 0 && rows.item().is_some() {
         batch.start();
         while let Some((key, row)) = rows.item().filter(|_| batch.bytes() < BATCH_BYTES) {
-            let mut stored = StoredValue::parse(row)?;
-            // These rows hold their expiry time in the revision field.
-            stored.revision = stored.revision.saturating_add(ttl_shift_ms);
-            batch.put_value(&group_prefix(keyspace), &key[PREFIX_BYTES..], stored);
+            let mut queued = QueuedEntry::parse(row)?;
+            queued.expires_at = queued.expires_at.saturating_add(ttl_shift_ms);
+            batch.put(
+                &group_prefix(keyspace),
+                &key[PREFIX_BYTES..],
+                /* header */ &[],
+                &queued.encode(),
+            );
             rows.advance();
         }
         database.write(batch.finish(), /* no_slowdown */ false)?;
@@ -150,16 +154,13 @@ pub(in crate::store) fn merge_rows(
         .reduce(AppliedPosition::max_with)
         .unwrap_or_default();
     // The merged group starts at the earliest Unix time of any shard with TTLs, and its first
-    // leader credits the time since then. With a Unix time of zero, it credits nothing.
+    // leader credits the time since then. Without a Unix time, it credits nothing.
     let latest_unix_time = applied.real_time.unix_time;
     let with_ttls = groups.iter().filter(|group| has_ttls(**group));
-    let unix_times = with_ttls.map(|group| published.applied(*group).real_time.unix_time);
+    let unix_times = with_ttls.filter_map(|group| published.applied(*group).real_time.unix_time);
     applied.real_time.unix_time = match deadlines {
-        Deadlines::Absolute => unix_times
-            .filter(|time| *time != 0)
-            .min()
-            .unwrap_or(latest_unix_time),
-        Deadlines::Remaining => 0,
+        Deadlines::Absolute => unix_times.min().or(latest_unix_time),
+        Deadlines::Remaining => None,
     };
     let shards = shards_in_order(published);
     for (index, (shard, key_range)) in shards.iter().enumerate() {
@@ -179,13 +180,12 @@ pub(in crate::store) fn merge_rows(
         resolve_txn_locks_offline(database, published, *shard, owns_key)?;
         let position = published.applied(*shard);
         // A shard whose last record is later has already counted a part of that credit.
-        let counted_ms = match (deadlines, position.real_time.unix_time) {
-            (Deadlines::Remaining, _) => 0,
-            (Deadlines::Absolute, 0) => latest_unix_time - applied.real_time.unix_time,
-            (Deadlines::Absolute, unix_time) => {
-                unix_time.saturating_sub(applied.real_time.unix_time)
-            }
-        };
+        let counted_ms = position
+            .real_time
+            .unix_time
+            .or(latest_unix_time)
+            .zip(applied.real_time.unix_time)
+            .map_or(0, |(own, merged)| own.saturating_sub(merged));
         let ttl_shift_ms = applied.clock().ttl_time() - position.clock().ttl_time() + counted_ms;
         let lock_shift_ms = applied.time - position.time;
         let snapshot = published.snapshot(*shard)?;
