@@ -145,7 +145,7 @@ function isCovered({ first, end }: Span, range: ShardRange, imported: readonly S
 
 function requestedSpans(lockRequests: Uint8Array): Span[] {
   const { keys, gaps } = decodeLockRequests(lockRequests);
-  const gapEnds = new Map(gaps);
+  const gapEnds = new Map(gaps.map(({ first, end }) => [first, end]));
   return keys.map((key) => {
     const [first, end] = [hex(fromLatin1(key)), gapEnds.get(key)];
     return end === undefined ? keySpan(first) : rangeSpan(first, hex(fromLatin1(end)));

@@ -1,7 +1,8 @@
 import { AbstractIterator } from 'abstract-level';
 import { compareBytes } from '../base/bytes.js';
-import type { Entry, KeyValue, ScanOptions, Snapshot } from '../client/key-value.js';
-import { contains, EMPTY_RANGE, type Range, type RangeOptions, resolveRange } from '../client/range.js';
+import type { Entry, KeyValue, ScanOptions, Snapshot, RangeOptions } from '../client/key-value.js';
+import { resolveRange } from '../client/range.js';
+import { contains, EMPTY_RANGE, type KeyRange } from '../base/key-range.js';
 
 /** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {
@@ -39,7 +40,7 @@ export function toScanOptions(prefix: Uint8Array, range: LevelRange): ScanOption
 }
 
 /** Returns the keys that a call with these bounds can access. A call with an invalid bound fails, and accesses none. */
-export function accessedRange(bounds: RangeOptions): Range {
+export function accessedRange(bounds: RangeOptions): KeyRange {
   try {
     return resolveRange(bounds);
   } catch {

@@ -10,7 +10,7 @@ import { EraftError } from '../base/errors.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import { assertNoCollection } from '../client/entry.js';
 import type { KeyValue } from '../client/key-value.js';
-import { contains, overlaps, prefixOrAllKeys, type Range } from '../client/range.js';
+import { prefixOrAllKeys } from '../client/range.js';
 import { readEach } from './bulk.js';
 import {
   accessedRange,
@@ -21,6 +21,7 @@ import {
   toScanOptions,
 } from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
+import { contains, overlaps, type KeyRange } from '../base/key-range.js';
 
 export type { Source } from './source.js';
 
@@ -75,7 +76,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
   readonly #inFlight = new PendingCalls();
   /** The iterators that have no snapshot yet and that no write waits for, with their ranges. */
-  readonly #openingIterators = new Map<LevelIterator, Range>();
+  readonly #openingIterators = new Map<LevelIterator, KeyRange>();
   /** The iterators that have no first page yet, oldest first. The oldest `STARTING_ITERATORS_MAX` have been started. */
   readonly #iteratorQueue = new Set<LevelIterator>();
   /** Resolves when all writes that wait for iterators have been submitted. Undefined if no write waits. */
@@ -176,7 +177,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     const limit = range.limit >= 0 && Number.isFinite(range.limit) ? { limit: range.limit } : {};
     const { prefix = '', ...bounds } = toScanOptions(this.#prefix, range);
     const options = { ...prefixOrAllKeys(prefix), ...bounds, ...limit };
-    const touches = (other: Range): boolean => overlaps(other, accessedRange(options));
+    const touches = (other: KeyRange): boolean => overlaps(other, accessedRange(options));
     await this.#inFlight.track(this.#write(touches, () => this.#kv.deleteRange(options)));
   }
 
@@ -210,7 +211,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    *
    * @param touches - Returns true if the write may change a key in the range.
    */
-  #write(touches: (range: Range) => boolean, submit: () => Promise<unknown>): Promise<unknown> {
+  #write(touches: (range: KeyRange) => boolean, submit: () => Promise<unknown>): Promise<unknown> {
     for (const [iterator, range] of this.#openingIterators) {
       if (!touches(range)) continue;
       this.#extendWriteBarrier(() => iterator.whenSnapshotTaken);

@@ -1,6 +1,6 @@
 // Helpers for keys and values, which users pass as strings or byte arrays.
 import { types } from 'node:util';
-import { KiB } from './limits.js';
+import { KiB, LIMITS } from './limits.js';
 
 /** A key or a value. A string is encoded as UTF-8. Methods copy the bytes before they return. */
 export type Bytes = string | Uint8Array;
@@ -88,12 +88,12 @@ export function prefixEnd(prefix: Uint8Array): OwnedBytes | undefined {
 }
 
 /**
- * Returns the smallest key of at most `keyBytesMax` bytes that is greater than `key`, or undefined if there is none.
+ * Returns the smallest valid key that is greater than `key`, or undefined if there is none.
  *
  * A key of maximum length cannot be extended, so its next key is the end of its prefix range.
  */
-export function nextKey(key: Uint8Array, keyBytesMax: number): OwnedBytes | undefined {
-  if (key.length >= keyBytesMax) return prefixEnd(key);
+export function nextKey(key: Uint8Array): OwnedBytes | undefined {
+  if (key.length >= LIMITS.keyBytesMax) return prefixEnd(key);
   const next = new Uint8Array(key.length + 1);
   next.set(key);
   return next;

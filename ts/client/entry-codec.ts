@@ -7,9 +7,10 @@ import { formatKey } from '../base/format-key.js';
 import { LIMITS } from '../base/limits.js';
 import { BYTES_CODEC, JSON_CODEC, UTF8_CODEC } from './codecs.js';
 import { createEntry } from './entry.js';
-import type { Codec, Entry, KeyRange } from './key-value.js';
-import { BOUNDS, intersect, type Range, resolveRange } from './range.js';
+import type { Codec, Entry, RangeOptions } from './key-value.js';
+import { BOUNDS, resolveRange } from './range.js';
 import { keyEmpty, keyTooLarge } from './size-errors.js';
+import { intersect, type KeyRange } from '../base/key-range.js';
 
 /** Bytes that the application cannot modify, so that a pending call may keep them and a result may contain them. */
 export type RetainedBytes = string | OwnedBytes;
@@ -59,8 +60,8 @@ export class EntryCodec<K, V> {
   }
 
   /** Returns the stored keys that satisfy all bounds. They always lie inside the namespace. */
-  encodeRange(bounds: KeyRange<unknown>): Range {
-    const stored: KeyRange = {};
+  encodeRange(bounds: RangeOptions<unknown>): KeyRange {
+    const stored: RangeOptions = {};
     for (const name of BOUNDS)
       if (bounds[name] !== undefined) stored[name] = this.#addNamespace(encode(this.#keys, bounds[name], name));
     let range = resolveRange(stored);

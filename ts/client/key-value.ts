@@ -142,7 +142,7 @@ export interface ReadOptions extends CallOptions {
  * are compared as unsigned bytes, which differs from JavaScript's `<` for some strings. Each bound has at most 4,096
  * bytes.
  */
-export interface KeyRange<K = Bytes> {
+export interface RangeOptions<K = Bytes> {
   /** Only keys that start with this prefix. */
   prefix?: Bound<K>;
   /** Only keys greater than or equal to this one. */
@@ -156,7 +156,7 @@ export interface KeyRange<K = Bytes> {
 }
 
 /** Options for {@link KeyValue.scan}. */
-export interface ScanOptions<K = Bytes> extends KeyRange<K>, ReadOptions {
+export interface ScanOptions<K = Bytes> extends RangeOptions<K>, ReadOptions {
   /** Iterates in descending key order. */
   reverse?: boolean;
   /** The maximum number of entries. Default: no limit, or 100 for {@link Scan.page}. */
@@ -217,10 +217,10 @@ export interface Page<T> {
 }
 
 /** Options for {@link KeyValue.deleteRange}. */
-export type DeleteRangeOptions<K = Bytes> = KeyRange<K> & Pick<ScanOptions, 'reverse' | 'limit'> & CallOptions;
+export type DeleteRangeOptions<K = Bytes> = RangeOptions<K> & Pick<ScanOptions, 'reverse' | 'limit'> & CallOptions;
 
 /** Options for {@link KeyValue.snapshot}. */
-export type SnapshotOptions<K = Bytes> = KeyRange<K> & CallOptions;
+export type SnapshotOptions<K = Bytes> = RangeOptions<K> & CallOptions;
 
 /** A point-in-time view of a range of keys, whose entries have the type `T`. See {@link KeyValue.snapshot}. */
 export interface Snapshot<T, K = Bytes> {
@@ -265,7 +265,7 @@ export interface TtlOptions {
  * Options for {@link KeyValue.watch}. Give either `key` or a range as in `scan`; with neither, all keys are watched.
  * `timeoutMs` applies only to starting the watch.
  */
-export interface WatchOptions<K = Bytes> extends CallOptions, KeyRange<K> {
+export interface WatchOptions<K = Bytes> extends CallOptions, RangeOptions<K> {
   /** Watches only this key. Cannot be combined with a range. */
   key?: Input<K>;
   /**
@@ -384,7 +384,7 @@ export type KeyCondition<K = Bytes, V = Bytes> = { key: Input<K> } & (
 );
 
 /** A condition for `transact`: a {@link KeyCondition}, or a range that must contain exactly `count` keys. */
-export type Condition<K = Bytes, V = Bytes> = KeyCondition<K, V> | (KeyRange<K> & { count: number });
+export type Condition<K = Bytes, V = Bytes> = KeyCondition<K, V> | (RangeOptions<K> & { count: number });
 
 /**
  * One write in a transaction. The field `put`, `append`, `delete` or `increment` holds the key, and the operation
@@ -431,7 +431,7 @@ export type TransactionResult<T> =
 export type SwapResult<T> = { ok: true; revision: number } | Extract<TransactionResult<T>, { ok: false }>;
 
 /** Options for {@link Transaction.scan}. */
-export type TransactionScanOptions<K = Bytes> = KeyRange<K> & Pick<ScanOptions, 'reverse' | 'limit'>;
+export type TransactionScanOptions<K = Bytes> = RangeOptions<K> & Pick<ScanOptions, 'reverse' | 'limit'>;
 
 /**
  * The argument of a {@link KeyValue.transaction} callback. Reads see the transaction's earlier writes. Writes are

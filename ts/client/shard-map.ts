@@ -20,11 +20,11 @@ import {
 } from '../proto/shard-map.js';
 import { abortError, Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
-import { EMPTY_RANGE, type Range, rangeAfterShard } from './range.js';
 import { readTimeoutError } from './reads/call.js';
+import { EMPTY_RANGE, type KeyRange, rangeAfterShard, ALL_KEYS } from '../base/key-range.js';
 
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
-export interface Shard extends Range {
+export interface Shard extends KeyRange {
   readonly group: number;
   /**
    * The group of the next shard in key order, or this shard's own group if it is the last. Splitting this shard gives
@@ -40,8 +40,6 @@ export interface Shard extends Range {
  * other, and not the other writes of a healthy coordinator.
  */
 const ISOLATION_MS = 10_000;
-
-const UNBOUNDED = new Uint8Array(0);
 
 /**
  * The `on...` methods other than `onChange` are called by the channel, the client's connection to a node. They report
@@ -85,18 +83,18 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 
   /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */
-  firstShardOf(range: Range, reverse: boolean): Shard {
+  firstShardOf(range: KeyRange, reverse: boolean): Shard {
     if (!reverse || range === EMPTY_RANGE) return this.shardForKey(range.first);
     const { shards } = this.#map;
     if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
     const last = shardIndexOf(this.#map, range.end);
     // The end is exclusive, so a shard that starts exactly there is outside the range.
-    const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
+    const startsAtRangeEnd = equalBytes(shards[last]?.start ?? ALL_KEYS.first, range.end);
     return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
   }
 
   /** Returns the shard in which the range starts, and all further shards that it reaches. */
-  shardsOf(range: Range): Shard[] {
+  shardsOf(range: KeyRange): Shard[] {
     const shards: Shard[] = [];
     let rest = range;
     do {
@@ -255,7 +253,7 @@ class RefreshWaiter extends Call {
 }
 
 function shardAt({ shards }: ShardMap, index: number): Shard {
-  const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
+  const { start, group } = shards[index] ?? { start: ALL_KEYS.first, group: META_GROUP };
   const next = shards[index + 1];
-  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbor: next?.group ?? group };
+  return { group, first: start, end: next?.start ?? ALL_KEYS.end, neighbor: next?.group ?? group };
 }

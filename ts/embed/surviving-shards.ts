@@ -2,12 +2,12 @@
 // missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
 
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
-import { formatKey } from '../base/format-key.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import { META_GROUP } from '../proto/frame.js';
 import { isDiverged } from '../proto/group-conf.js';
-import type { GroupRange, Storage } from '../storage/index.js';
+import { type Storage, clientKeysOf } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
+import { type KeyRange, ALL_KEYS, EMPTY_RANGE, hasKeys, intersect, rangeAfterShard, compareByFirstKey, formatRange } from '../base/key-range.js';
 
 /** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
 export interface SurvivingShard {
@@ -43,37 +43,30 @@ export interface SurvivingData {
 
 interface LocalShard {
   readonly id: number;
-  readonly keyRange: GroupRange;
+  readonly keyRange: KeyRange;
   readonly log: SurvivingLog;
 }
 
-const EMPTY_KEY = new Uint8Array(0);
-/**
- * An empty `end` means that the range has no upper bound. `system` would mark a group without user keys. `bytes`, the
- * size of the range's data, is not used in this file.
- */
-const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
-
 export function findSurvivingShards(storage: Storage): SurvivingData {
   const localShards = listLocalShards(storage).sort(
-    (a, b) => Buffer.compare(a.keyRange.start, b.keyRange.start) || a.id - b.id,
+    (a, b) => compareByFirstKey(a.keyRange, b.keyRange) || a.id - b.id,
   );
   const nodeId = storage.identity.nodeId;
   // `replicaOnNode` returns 0 if the shard's Raft configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
   const divergedShards = localShards.filter(({ log }) => isDiverged(log.conf, replicaOnNode(log.conf, nodeId)));
-  const shards = localShards.map(({ id, keyRange: { start, end }, log: { lastTerm, lastIndex } }) => ({
-    ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
+  const shards = localShards.map(({ id, keyRange: { first, end }, log: { lastTerm, lastIndex } }) => ({
+    ...{ id, start: toJsonBytes(first), end: end.length === 0 ? null : toJsonBytes(end) },
     ...{ lastTerm, lastIndex },
   }));
   return {
     shards,
     pendingSnapshotIds: localShards.map(({ log }) => log.pendingSnapshotId).filter((id) => id !== ''),
     problems: [
-      ...findGaps(localShards).map((range) => `this node has no replica of the keys ${range}`),
+      ...findGaps(localShards).map((range) => `this node has no replica of the keys ${formatRange(range)}`),
       ...removedShards.map(
         ({ keyRange }) =>
-          `this node was removed from the shard with the keys ${describeRange(keyRange.start, keyRange.end)}, so its copy may be outdated`,
+          `this node was removed from the shard with the keys ${formatRange(keyRange)}, so its copy may be outdated`,
       ),
       ...divergedShards.map(
         ({ id }) => `a consistency check found that this node's copy of shard ${id} differs from that of a quorum`,
@@ -90,29 +83,24 @@ function listLocalShards(storage: Storage): LocalShard[] {
     const log = survivingLogOf(groupState, latestSnapshot, storage.identity.nodeId);
     // The state machine knows a group's key range only after it has applied some of the group's data. Until then, the
     // meta group is assumed to have its initial range, which is all keys.
-    const appliedRange = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
+    const applied = storage.stateMachine.keyRange(id);
+    const appliedRange = applied === null && id === META_GROUP ? ALL_KEYS : clientKeysOf(applied);
     // If a snapshot awaits installation, its key range is newer than the state machine's.
-    const keyRange =
-      log.pendingSnapshotId !== '' && latestSnapshot !== null ? { ...latestSnapshot, bytes: 0 } : appliedRange;
-    // Skip a group that holds only cluster metadata.
-    if (keyRange !== null && !keyRange.system) localShards.push({ id, keyRange, log });
+    const keyRange = log.pendingSnapshotId !== '' && latestSnapshot !== null ? clientKeysOf(latestSnapshot) : appliedRange;
+    if (keyRange !== undefined) localShards.push({ id, keyRange, log });
   }
   return localShards;
 }
 
-/** Describes the key ranges that none of the shards covers. The shards must be sorted by start key. */
-function findGaps(localShards: readonly LocalShard[]): string[] {
-  const gaps: string[] = [];
-  let coveredUpTo: Uint8Array = EMPTY_KEY;
-  for (const { start, end } of localShards.map(({ keyRange }) => keyRange)) {
-    if (Buffer.compare(start, coveredUpTo) > 0) gaps.push(describeRange(coveredUpTo, start));
-    if (end.length === 0) return gaps;
-    if (Buffer.compare(end, coveredUpTo) > 0) coveredUpTo = end;
+/** Returns the key ranges that none of the shards covers. The shards must be sorted by their first key. */
+function findGaps(localShards: readonly LocalShard[]): KeyRange[] {
+  const gaps: KeyRange[] = [];
+  let rest = ALL_KEYS;
+  for (const { keyRange } of localShards) {
+    gaps.push(rangeAfterShard(rest, keyRange, /* reverse */ true));
+    rest = intersect(rest, rangeAfterShard(rest, keyRange, /* reverse */ false));
+    if (rest === EMPTY_RANGE) break;
   }
-  return [...gaps, describeRange(coveredUpTo, EMPTY_KEY)];
+  return [...gaps, rest].filter(hasKeys);
 }
 
-function describeRange(start: Uint8Array, end: Uint8Array): string {
-  const from = start.length === 0 ? 'from the start' : `from ${formatKey(start)}`;
-  return end.length === 0 ? `${from} to the end` : `${from} up to ${formatKey(end)}`;
-}

@@ -2,7 +2,7 @@
 // each of its commands.
 import { FRAME, writeFrameHeader } from '../proto/frame.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
-import type { GroupRange } from '../storage/index.js';
+import type { KeyRange } from '../base/key-range.js';
 
 const MINIMAL_SCAN = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, snapshot: SNAPSHOT.none };
 
@@ -14,11 +14,11 @@ export const LINEARIZABLE_PROBE: ProbeMode = { linearizable: true, minRevision: 
 /** Returns the request frame of a probe. The probe is rejected unless the group still has all keys of `range`. */
 export function revisionProbeFrame(
   group: number,
-  range: Pick<GroupRange, 'start' | 'end'>,
+  { first, end }: KeyRange,
   mode: ProbeMode,
   deadlineMs: number,
 ): Uint8Array {
-  const frame = encodeScanRequest({ ...MINIMAL_SCAN, ...mode, first: range.start, end: range.end });
+  const frame = encodeScanRequest({ ...MINIMAL_SCAN, ...mode, first, end });
   writeFrameHeader(frame, /* offset */ 0, FRAME.scan, group, /* requestId */ 0, deadlineMs);
   return frame;
 }

@@ -3,6 +3,7 @@ import { META_GROUP } from '../proto/frame.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { DescriptorDigest } from './digest.js';
 import { mergeDescriptors } from './merge-descriptors.js';
+import { partitionPoint } from '../base/search.js';
 
 /**
  * The group id of the first shard. The meta group (group 1) holds cluster metadata, and also all user keys until the
@@ -116,14 +117,7 @@ export class ShardMapCache {
   /** Returns the shard that contains `key`, which is a latin1 string with one code unit per byte. */
   shardOf(key: string): ShardDescriptor | undefined {
     const { shards } = this;
-    let low = 0;
-    let high = shards.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((shards[middle]?.start ?? '') <= key) low = middle + 1;
-      else high = middle;
-    }
-    return shards[low - 1];
+    return shards[partitionPoint(shards, ({ start }) => start <= key) - 1];
   }
 
   /**

@@ -1,8 +1,7 @@
 // Codecs for cross-shard snapshots, which are point-in-time views of several shards. A client opens one on any node,
 // which becomes its coordinator and has each shard's leader pin a RocksDB snapshot (see ts/kv/cross-shard-snapshot).
 //
-// Requests and replies are JSON. Keys are hex strings, which sort in the same order as their bytes.
-import type { Bytes } from '../base/bytes.js';
+// Requests and replies are JSON. Keys are Latin-1 strings.
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
@@ -17,15 +16,10 @@ import {
   type Validator,
 } from './json-validators.js';
 import { malformed } from './table-reader.js';
-
-export interface HexKeyRange {
-  readonly first: string;
-  /** The exclusive end. Empty means unbounded. */
-  readonly end: string;
-}
+import type { KeyRange } from '../base/key-range.js';
 
 /** A shard's key range at the time of the snapshot, and the node that has pinned its data. */
-export interface PinnedShard extends HexKeyRange {
+export interface PinnedShard extends KeyRange<string> {
   readonly group: number;
   readonly node: number;
 }
@@ -40,8 +34,8 @@ export interface CrossShardSnapshot {
 export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
 
 /** A lock that a cross-shard transaction holds on keys of the shard `group`. Its range contains all of these keys. */
-export interface ShardLock extends HexKeyRange {
-  /** The lock's unique id, in hexadecimal. */
+export interface ShardLock extends KeyRange<string> {
+  /** The lock's unique id, as a Latin-1 string. */
   readonly name: string;
   readonly group: number;
   /** The group that executes the transaction. */
@@ -85,7 +79,7 @@ export interface StepReply {
 export type CrossShardSnapshotRequest =
   | {
       readonly type: 'open';
-      readonly ranges: readonly HexKeyRange[];
+      readonly ranges: readonly KeyRange<string>[];
       /** Marks a snapshot that serves only one round of point reads. */
       readonly isShortLived: boolean;
       /** The client will read no key outside `ranges`. By default, it may read all keys of their shards. */
@@ -96,48 +90,16 @@ export type CrossShardSnapshotRequest =
   | { readonly type: 'probe' }
   | SnapshotStep;
 
-export const toHex = (key: Bytes): string => Buffer.from(key).toString('hex');
-
-export function rangeFromHex({ first, end }: HexKeyRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
-  return { first: Buffer.from(first, 'hex'), end: Buffer.from(end, 'hex') };
-}
-
-/** Returns the shard that contains `key`. `shards` must be sorted by key. */
-export function findShardForKey<S extends HexKeyRange>(shards: readonly S[], key: string): S | undefined {
-  const shard = firstRangeEndingAfter(shards, key);
-  return shard !== undefined && shard.first <= key ? shard : undefined;
-}
-
-/** Returns true if one of `ranges`, which must be sorted and disjoint, has a key in common with the other range. */
-export function overlapsAny(ranges: readonly HexKeyRange[], { first, end }: HexKeyRange): boolean {
-  const range = firstRangeEndingAfter(ranges, first);
-  return range !== undefined && (end === '' || range.first < end);
-}
-
-function firstRangeEndingAfter<R extends HexKeyRange>(ranges: readonly R[], key: string): R | undefined {
-  let [low, high] = [0, ranges.length];
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    const end = ranges[middle]?.end ?? '';
-    if (end !== '' && end <= key) low = middle + 1;
-    else high = middle;
-  }
-  return ranges[low];
-}
-
-export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number =>
-  Number(a.first > b.first) - Number(a.first < b.first);
-
 /** Allows one byte more than the longest key, because a range bound may be a key followed by a zero byte. */
 const isKey: Validator = (key) =>
-  typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
+  typeof key === 'string' && key.length <= LIMITS.keyBytesMax + 1 && !/[\u0100-\uffff]/.test(key);
 
 /** Returns a validator for a sorted list of non-empty, non-overlapping ranges. */
 function isRangeList(extraFields: Readonly<Record<string, Validator>>): Validator {
   const isList = isListOf(hasFields({ first: isKey, end: isKey, ...extraFields }), LIMITS.readKeysMax);
-  const isOrdered = ({ first, end }: HexKeyRange, i: number, ranges: readonly HexKeyRange[]): boolean =>
+  const isOrdered = ({ first, end }: KeyRange<string>, i: number, ranges: readonly KeyRange<string>[]): boolean =>
     end === '' ? i === ranges.length - 1 : first < end && end <= (ranges[i + 1]?.first ?? end);
-  return (value) => isList(value) && (value as HexKeyRange[]).every(isOrdered);
+  return (value) => isList(value) && (value as KeyRange<string>[]).every(isOrdered);
 }
 
 const isShardList = isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger });

@@ -10,6 +10,7 @@ import { KeyedMap } from '../base/keyed-hash.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { COMMAND, COMMAND_FLAG, countRangeConditions, decodeCommands } from './command-batch.js';
 import { malformed } from './table-reader.js';
+import { type KeyRange, hasKeys } from '../base/key-range.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;
@@ -71,10 +72,8 @@ export function decodePageHints(bodies: readonly Uint8Array[]): KeyedMap<string,
   return hints;
 }
 
-/** A non-empty range whose keys are counted until they exceed `count`. An empty `end` means unbounded. */
-export interface CountedRange {
-  readonly first: string;
-  readonly end: string;
+/** A non-empty range whose keys are counted until they exceed `count`. */
+export interface CountedRange extends KeyRange<string> {
   readonly count: number;
 }
 
@@ -84,7 +83,7 @@ export function decodeBatchRanges(body: Uint8Array): CountedRange[] {
   return decodeCommands(body)
     .filter(({ kind }) => kind === COMMAND.countIs)
     .map(({ key, value, number }) => ({ first: toLatin1(key) || '\0', end: toLatin1(value), count: number }))
-    .filter(({ first, end }) => end === '' || first < end);
+    .filter(hasKeys);
 }
 
 /**
@@ -121,8 +120,8 @@ function u32Text(number: number): string {
 }
 
 /** Decodes the value of a prepare command. `keys` includes the first key of each gap. */
-export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [first: string, end: string][] } {
-  const [text, keys, gaps] = [toLatin1(value), [] as string[], [] as [string, string][]];
+export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: KeyRange<string>[] } {
+  const [text, keys, gaps] = [toLatin1(value), [] as string[], [] as KeyRange<string>[]];
   let offset = 0;
   const readU16 = (): number => (value[offset++] ?? 0) + ((value[offset++] ?? 0) << 8);
   const readText = (length: number): string => {
@@ -135,7 +134,7 @@ export function decodeLockRequests(value: Uint8Array): { keys: string[]; gaps: [
     keys.push(key);
     if ((tag & WANTS.pages) !== 0) readText(readU16() + readU16() * 0x1_0000); // the page hint
     if (tag !== GAP_TAG) continue;
-    gaps.push([key, readKey()]);
+    gaps.push({ first: key, end: readKey() });
     offset += 4; // the count
   }
   return { keys, gaps };

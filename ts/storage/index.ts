@@ -37,6 +37,7 @@ export type { Snapshot, SnapshotAnnouncement, SnapshotStore } from './snapshot-s
 export {
   BATCH_HEADER_BYTES,
   CACHED_READ,
+  clientKeysOf,
   type GroupRange,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,

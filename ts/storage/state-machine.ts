@@ -1,4 +1,5 @@
 import type { EngineDescriptor, EngineTxnLock } from './native.js';
+import type { KeyRange } from '../base/key-range.js';
 
 /**
  * The size of the header of a result record, which holds the command results of one log entry (see `takeResults`):
@@ -24,6 +25,11 @@ export const CACHED_READ = { absent: -1, notInMemory: -2, bufferTooSmall: -3 } a
  * cluster metadata instead of user keys. `bytes` is its approximate size on disk.
  */
 export type GroupRange = Readonly<EngineDescriptor>;
+
+/** Returns undefined if the group has no state yet, or holds only cluster metadata. */
+export function clientKeysOf(range: Omit<GroupRange, 'bytes'> | null): KeyRange | undefined {
+  return range === null || range.system ? undefined : { first: range.start, end: range.end };
+}
 
 /**
  * The keys that a cross-shard transaction has locked in one shard, from `first` to `last` inclusive, and the group that

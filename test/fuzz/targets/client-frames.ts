@@ -147,7 +147,7 @@ export const CLIENT_FRAMES: Target = {
     // Arbitrary JSON may contain numbers that are not safe integers.
     allowsUnsafeNumbers: true,
   },
-  // The request for a cross-shard snapshot, a point-in-time view of several shards. Its keys are in hex.
+  // The request for a cross-shard snapshot, a point-in-time view of several shards.
   'cross-shard-snapshot-request': {
     ...jsonInTable(
       decodeCrossShardSnapshotRequest,

@@ -62,7 +62,7 @@ test('the audit log limits and counts small range deletions, and keeps every lar
   );
   const actor = { protocol: 'http', remote: '127.0.0.1' };
   const record = (count: number | undefined) =>
-    audit.recordEvent(actor, rangeDeletionEvent(Buffer.from('a'), Buffer.from('b'), count));
+    audit.recordEvent(actor, rangeDeletionEvent({ first: Buffer.from('a'), end: Buffer.from('b') }, count));
   for (let i = 0; i < 25; i++) record(99);
   record(100);
   record(undefined);

@@ -117,7 +117,7 @@ test('a diverged follower is reported, serves nothing even after a restart, and 
   const watchFrame = encodeChangeRequest({ ...watchRequest, first: NO_KEY, end: NO_KEY, nextUnsentKey: NO_KEY });
   const scanFrame = revisionProbeFrame(
     1,
-    { start: NO_KEY, end: NO_KEY },
+    { first: NO_KEY, end: NO_KEY },
     { linearizable: false, minRevision: 0 },
     1_000,
   );

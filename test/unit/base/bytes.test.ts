@@ -15,6 +15,7 @@ import {
 import { fc } from '../../support/fast-check.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors } from '../../support/messages.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
@@ -80,13 +81,16 @@ test('a key is in the range from a prefix to its prefixEnd exactly if it has tha
 });
 
 test('no key within the length limit sorts between a key and its successor', () => {
+  // With this prefix, the longest keys have the maximum length.
+  const prefix = Buffer.alloc(LIMITS.keyBytesMax - 4, 0xff);
+  const longKeyArbitrary = shortKeyArbitrary.map((suffix) => Buffer.concat([prefix, suffix]));
   fc.assert(
-    fc.property(shortKeyArbitrary, shortKeyArbitrary, (key, other) => {
+    fc.property(longKeyArbitrary, longKeyArbitrary, (key, other) => {
       // Undefined means that `key` is the greatest possible key.
-      const next = nextKey(key, /* keyBytesMax */ 4);
+      const next = nextKey(key);
       if (next === undefined) assert.ok(compareBytes(other, key) <= 0);
       else {
-        assert.ok(next.length <= 4 && compareBytes(next, key) > 0);
+        assert.ok(next.length <= LIMITS.keyBytesMax && compareBytes(next, key) > 0);
         assert.ok(compareBytes(other, key) <= 0 || compareBytes(other, next) >= 0);
       }
     }),

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../../ts/base/errors.js';
-import { contains, overlaps, RangeSet } from '../../../ts/client/range.js';
 import { COMMAND, decodeCommands } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { type FrameAction, track } from './fake-transport.js';
@@ -132,23 +131,4 @@ test('however many deletions are waiting, only writes to their ranges wait for t
   for (const frame of held) fixture.transport.respondAsync(frame);
   assert.equal((await runUntilSettled(fixture, Promise.all([first, ...waiting, ...puts]))).state, 'fulfilled');
   assert.deepEqual(await remainingKeys(fixture), ['n', 'q98', 'q99', 'z']);
-});
-
-test('a range set agrees with its ranges, for every sequence of three ranges', () => {
-  const bounds = ['', 'a', 'b', 'c', 'd'].map((key) => Buffer.from(key));
-  const ranges = bounds.flatMap((first, i) => bounds.filter((_, j) => j === 0 || j > i).map((end) => ({ first, end })));
-  for (const added of ranges.flatMap((a) => ranges.flatMap((b) => ranges.map((c) => [a, b, c])))) {
-    const set = new RangeSet();
-    for (const range of added) set.add(range);
-    for (const key of bounds)
-      assert.equal(
-        set.contains(key),
-        added.some((range) => contains(range, key)),
-      );
-    for (const other of ranges)
-      assert.equal(
-        set.overlaps(other),
-        added.some((range) => overlaps(range, other)),
-      );
-  }
 });

@@ -103,7 +103,7 @@ test('a follower does not return an expired key whose expiry it has not heard of
 test('a revision probe goes to the leader, whose lease replaces the ReadIndex round', async () => {
   await using sim = await startCluster(6);
   const { follower, client, messagesOf } = acquireLeases(sim);
-  const allKeys = { start: new Uint8Array(0), end: new Uint8Array(0) };
+  const allKeys = { first: new Uint8Array(0), end: new Uint8Array(0) };
   const probe = Buffer.from(revisionProbeFrame(META_GROUP, allKeys, LINEARIZABLE_PROBE, /* deadlineMs */ 1_000));
   const messages = messagesOf(() => assert.equal(client.call(follower, probe).kind, 'other'));
   assert.deepEqual(messages, { forwarded: 1, rounds: 0 });

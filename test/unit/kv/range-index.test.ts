@@ -1,11 +1,12 @@
 // Unit tests of `RangeIndex`, the interval tree of a shard's watches.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Interval, RangeIndex } from '../../../ts/kv/watch/range-index.js';
+import { type IndexedRange, RangeIndex } from '../../../ts/kv/watch/range-index.js';
 import { fc } from '../../support/fast-check.js';
+import { contains } from '../../../ts/base/key-range.js';
 
-function findIds(index: RangeIndex<Interval>, key: string): number[] {
-  const found: Interval[] = [];
+function findIds(index: RangeIndex<IndexedRange>, key: string): number[] {
+  const found: IndexedRange[] = [];
   index.findContaining(key, found);
   return found.map(({ id }) => id).sort((a, b) => a - b);
 }
@@ -16,10 +17,10 @@ test('after additions and deletions, the index finds exactly the ranges that con
   fc.assert(
     fc.property(ranges, letter, (tuples, key) => {
       const items = tuples.map(([first, end, isKept], id) => ({ first, end, id, isKept }));
-      const index = new RangeIndex<Interval>();
+      const index = new RangeIndex<IndexedRange>();
       for (const item of items) index.add(item);
       for (const item of items) if (!item.isKept) index.delete(item);
-      const expected = items.filter(({ first, end, isKept }) => isKept && first <= key && key < end);
+      const expected = items.filter((item) => item.isKept && contains(item, key));
       assert.deepEqual(
         findIds(index, key),
         expected.map(({ id }) => id),
@@ -55,7 +56,7 @@ test('additions and deletions visit a logarithmic number of ranges, in whichever
         },
       };
     });
-    const index = new RangeIndex<Interval>();
+    const index = new RangeIndex<IndexedRange>();
     for (const item of items) index.add(item);
     for (const item of items) index.delete(item);
     // A comparison reads four keys, and an AVL tree is at most 1.45 times as high as a perfectly balanced one.

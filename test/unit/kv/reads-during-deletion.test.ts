@@ -145,7 +145,7 @@ test('a read waits for a deletion whose range has no end', async () => {
 test('a scan waits for the deletion, and then gets its response', async () => {
   await using sim = await Simulation.start({ seed: 9 });
   const { send, finishDeletion } = startDeletion(sim);
-  const range = { start: Buffer.from('a'), end: Buffer.from('z') };
+  const range = { first: Buffer.from('a'), end: Buffer.from('z') };
   const scan = send(Buffer.from(revisionProbeFrame(META_GROUP, range, LINEARIZABLE_PROBE, /* deadlineMs */ 5_000)));
   assert.equal(scan(), 'waiting');
   finishDeletion();

@@ -7,12 +7,12 @@ import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
 import { PendingRequest } from '../../../ts/kv/pending-request.js';
 import { PrefixFilter } from '../../../ts/kv/watch/prefix-filter.js';
-import { UNBOUNDED_END } from '../../../ts/kv/watch/range-index.js';
 import { WatcherSet } from '../../../ts/kv/watch/watchers.js';
 import { CHANGE } from '../../../ts/proto/change-frames.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { fc } from '../../support/fast-check.js';
 import { REJECTOR } from '../../support/rejector.js';
+import { contains } from '../../../ts/base/key-range.js';
 
 const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */
@@ -97,13 +97,13 @@ const mayContain = (filter: PrefixFilter, key: string): boolean =>
 
 test('the prefix filter never rules out a key in a watched range after other ranges are added and deleted', () => {
   const text = fc.string({ unit: fc.constantFrom('\0', '\x01', '\xfe', '\xff'), maxLength: 3 });
-  const range = fc.record({ first: text, end: text.map((end) => end || UNBOUNDED_END), id: fc.nat() });
+  const range = fc.record({ first: text, end: text });
   const noFalseNegatives = fc.property(range, range, text, (keptRange, deletedRange, key) => {
     const filter = new PrefixFilter();
     filter.add(deletedRange);
     filter.add(keptRange);
     filter.delete(deletedRange);
-    return mayContain(filter, key) || key < keptRange.first || key >= keptRange.end;
+    return mayContain(filter, key) || !contains(keptRange, key);
   });
   fc.assert(noFalseNegatives, { numRuns: 10_000 });
 });
@@ -112,6 +112,6 @@ test('with 10,000 watched prefixes, the prefix filter rules out almost all keys 
   const filter = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
   // '0' follows '/' in ASCII, so each range holds the keys with the prefix `user/<id>/`.
-  for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0`, id });
+  for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0` });
   assert.ok(ids.filter((id) => mayContain(filter, `user/${id}:name`)).length < 10);
 });

@@ -8,7 +8,6 @@
 import { type Bytes, copyBytes, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import { toHex } from '../../proto/cross-shard-snapshot.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
 import type { CallLocation, PendingCalls, Turn } from '../call.js';
@@ -17,13 +16,13 @@ import { createEntry } from '../entry.js';
 import type { CollectionType } from '../key-value.js';
 import type { PipelinePool } from '../pipeline.js';
 import { NEVER } from '../queue-progress.js';
-import type { Range } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
 import { batchTooLarge } from '../size-errors.js';
 import { isRetryableRead, ReadCall } from './call.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { type ReadBacklog, type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
+import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 
 /** The first round needs only versions, and may be stale. */
 const FIRST_ROUND_PARAMS: ReadParams = {
@@ -358,15 +357,13 @@ export class CrossShardReads {
    * Returns one range per key, because the caller may lack permission to read a wider range. If there are too many
    * keys, asks for their whole shards instead, and names one key of each.
    */
-  #snapshotScope(waiters: readonly SnapshotWaiter[]): { ranges: Range[]; coversWholeShards: boolean } {
+  #snapshotScope(waiters: readonly SnapshotWaiter[]): { ranges: KeyRange[]; coversWholeShards: boolean } {
     const keys = waiters.flatMap(({ read }) => read.keys);
     const coversWholeShards =
       keys.length > NAMED_KEYS_MAX || keys.reduce((bytes, key) => bytes + key.length, 0) > NAMED_KEY_BYTES_MAX;
-    const identify = (key: Uint8Array) => (coversWholeShards ? this.#shardMap.shardForKey(key).group : toHex(key));
+    const identify = (key: Uint8Array) => (coversWholeShards ? this.#shardMap.shardForKey(key).group : toLatin1(key));
     const namedKeys = [...new Map(keys.map((key) => [identify(key), key])).values()];
-    // The exclusive end of a range is its key followed by a zero byte, which `Buffer.concat` adds as padding.
-    const ranges = namedKeys.map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
-    return { ranges, coversWholeShards };
+    return { ranges: namedKeys.map(singleKeyRange), coversWholeShards };
   }
 }
 

@@ -1,27 +1,17 @@
 // The client's handle on a cross-shard snapshot: a point-in-time view of several shards, which serves scans and getMany
 // calls. The connected node creates the snapshot and keeps it for this connection.
 
-import type { Bytes } from '../../base/bytes.js';
-import { compareBytes } from '../../base/bytes.js';
-import {
-  type CrossShardSnapshot,
-  compareByFirstKey,
-  decodeCrossShardSnapshot,
-  encodeCrossShardSnapshotRequest,
-  findShardForKey,
-  type HexKeyRange,
-  rangeFromHex,
-  toHex,
-} from '../../proto/cross-shard-snapshot.js';
+import { type Bytes, copyBytes } from '../../base/bytes.js';
+import { type CrossShardSnapshot, decodeCrossShardSnapshot, encodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { Channel } from '../channel.js';
-import type { Range } from '../range.js';
 import type { Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
+import { type KeyRange, isBeforeEnd, compareByFirstKey, findRange, toLatin1Range, fromLatin1Range } from '../../base/key-range.js';
 
 export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
-  readonly ranges: readonly Range[];
+  readonly ranges: readonly KeyRange[];
   /**
    * True if the caller will read other keys of the ranges' shards too. The snapshot then depends on every transaction
    * that has locked keys in these shards.
@@ -41,7 +31,7 @@ export class CrossShardSnapshotHandle {
    */
   readonly generation: number;
   readonly #channel: Channel;
-  readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
+  readonly #shards: readonly Shard[];
   readonly #isShortLived: boolean;
   readonly #unpinConnection: () => void;
 
@@ -52,10 +42,7 @@ export class CrossShardSnapshotHandle {
     this.#channel = channel;
     // `neighbor` is normally the group of the next shard in key order. A split changes it, so a node can detect that
     // the client's shard map is stale. 0 disables that check, because a snapshot keeps its ranges after a split.
-    this.#shards = shards.map((entry) => ({
-      ...entry,
-      shard: { ...rangeFromHex(entry), group: entry.group, neighbor: 0 },
-    }));
+    this.#shards = shards.map((shard) => ({ ...fromLatin1Range(shard), group: shard.group, neighbor: 0 }));
     // Keep the client from switching to another node while the snapshot is open.
     this.#unpinConnection = channel.pinConnection();
   }
@@ -66,9 +53,7 @@ export class CrossShardSnapshotHandle {
     singleRequests: SingleRequests,
     options: CrossShardSnapshotOptions,
   ): Promise<CrossShardSnapshotHandle> {
-    const ranges = options.ranges
-      .map(({ first, end }) => ({ first: toHex(first), end: toHex(end) }))
-      .sort(compareByFirstKey);
+    const ranges = options.ranges.map(toLatin1Range).sort(compareByFirstKey);
     const readsOnlyRanges = options.coversWholeShards !== true;
     return await singleRequests.send({
       frame: encodeCrossShardSnapshotRequest({
@@ -93,17 +78,16 @@ export class CrossShardSnapshotHandle {
    * key.
    */
   shardForKey(key: Bytes): Shard | undefined {
-    return findShardForKey(this.#shards, toHex(key))?.shard;
+    return findRange(this.#shards, copyBytes(key));
   }
 
   /**
    * Returns the snapshot's shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is
    * set.
    */
-  firstShardOf({ first, end }: Range, reverse: boolean): Shard | undefined {
+  firstShardOf({ first, end }: KeyRange, reverse: boolean): Shard | undefined {
     if (!reverse) return this.shardForKey(first);
-    // An empty `end` means that the range has no upper bound.
-    return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
+    return this.#shards.findLast((shard) => isBeforeEnd(shard.first, end));
   }
 
   /**

@@ -9,7 +9,7 @@
 import { createHash } from 'node:crypto';
 import { type Bytes, byteLength } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { contains, type Range, rangeAfterKey } from '../range.js';
+import { contains, type KeyRange, rangeAfterKey } from '../../base/key-range.js';
 
 const CHECKSUM_BYTES = 6;
 const CURSOR_LENGTH_MAX = 2 * LIMITS.keyBytesMax;
@@ -25,7 +25,7 @@ export function encodeScanCursor(lastKey: Uint8Array, namespace: Bytes, reverse:
  *
  * @throws TypeError if the cursor is invalid, or RangeError if it lies outside the range.
  */
-export function rangeAfterCursor(range: Range, cursor: unknown, namespace: Bytes, reverse: boolean): Range {
+export function rangeAfterCursor(range: KeyRange, cursor: unknown, namespace: Bytes, reverse: boolean): KeyRange {
   const text = typeof cursor === 'string' ? cursor.slice(0, CURSOR_LENGTH_MAX) : '';
   const suffix = Buffer.from(text, 'base64url').subarray(CHECKSUM_BYTES);
   const key = Buffer.concat([Buffer.from(namespace), suffix]);

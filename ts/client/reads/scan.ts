@@ -26,11 +26,12 @@ import {
   validateSignal,
   validateTimeout,
 } from '../options.js';
-import { BOUNDS, clampToShard, EMPTY_RANGE, intersect, type Range, rangeAfterKey, rangeAfterShard } from '../range.js';
+import { BOUNDS } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { encodeScanCursor, rangeAfterCursor } from './scan-cursor.js';
+import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterKey, rangeAfterShard } from '../../base/key-range.js';
 
 /** The number of entries that `Scan.page` returns if the scan has no limit. */
 const PAGE_LIMIT_DEFAULT = 100;
@@ -43,7 +44,7 @@ export const QUERY = Symbol('query');
 
 /** The validated options of a scan. */
 interface ScanPlan {
-  readonly range: Range;
+  readonly range: KeyRange;
   readonly linearizable: boolean;
   readonly minRevision: number;
   readonly reverse: boolean;
@@ -112,7 +113,7 @@ function parseScanOptions(
 
 /** A snapshot that the application has opened, and that outlives its scans. */
 interface ExplicitSnapshot {
-  readonly range: Range;
+  readonly range: KeyRange;
   /** Undefined if the range is empty. */
   readonly handle: CrossShardSnapshotHandle | undefined;
   isClosed: boolean;
@@ -143,7 +144,7 @@ interface ReadSnapshot {
  * snapshot.
  */
 interface ScanState {
-  range: Range;
+  range: KeyRange;
   limitLeft: number;
   lastPage: LastPage;
   readSnapshot?: ReadSnapshot | undefined;
@@ -153,7 +154,7 @@ interface ScanState {
 /** Returns the part of a cross-shard snapshot in which the scan of `range` continues. */
 function nextShardOfSnapshot(
   crossShardSnapshot: CrossShardSnapshotHandle,
-  range: Range,
+  range: KeyRange,
   reverse: boolean,
 ): ReadSnapshot {
   const shard = crossShardSnapshot.firstShardOf(range, reverse);
@@ -382,7 +383,7 @@ export class Scanner {
     const snapshotId = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
     const lastPageRevision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
     const minRevision = Math.max(plan.minRevision, lastPageRevision);
-    const { first, end } = clampToShard(state.range, shard);
+    const { first, end } = intersect(state.range, shard);
     let generation = 0;
     const page = await this.#singleRequests.send({
       frame: encodeScanRequest({

@@ -5,10 +5,11 @@ import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { RetainedBytes } from '../entry-codec.js';
 import type { Command } from '../options.js';
-import { intersect, type Range, resolveRange } from '../range.js';
+import { resolveRange } from '../range.js';
 import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
 import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';
+import { intersect, type KeyRange } from '../../base/key-range.js';
 
 /** Up to this size of values, `validate` reads the keys again. Above it, checking them in a log entry is cheaper. */
 const REREAD_BYTES_MAX = 1 * MiB;
@@ -110,7 +111,7 @@ export class Attempt {
   }
 
   /** Scans a range as it is after the writes so far. Only the part that the caller consumes is recorded as read. */
-  async *scan(range: Range, reverse: boolean, limit: number): AsyncGenerator<StoredEntry, void> {
+  async *scan(range: KeyRange, reverse: boolean, limit: number): AsyncGenerator<StoredEntry, void> {
     this.#assertActive();
     let remaining = limit;
     if (remaining === 0) return;
@@ -130,7 +131,7 @@ export class Attempt {
   }
 
   /** Yields the stored and the written keys of a range in scan order, at least until `limit` of them exist. */
-  async *#mergeWithWrites(range: Range, reverse: boolean, limit: number): AsyncGenerator<ScanItem, void> {
+  async *#mergeWithWrites(range: KeyRange, reverse: boolean, limit: number): AsyncGenerator<ScanItem, void> {
     const written = this.#writes.inRange(range);
     if (reverse) written.reverse();
     // Each written key can hide one stored key.
@@ -144,7 +145,7 @@ export class Attempt {
     yield* written;
   }
 
-  async *#scanStored({ first, end }: Range, reverse: boolean, limit: number) {
+  async *#scanStored({ first, end }: KeyRange, reverse: boolean, limit: number) {
     const bounds = end.length === 0 ? { gte: first } : { gte: first, lt: end };
     const iterator = this.#backend.scan({ ...bounds, reverse, limit, ...this.#options })[Symbol.asyncIterator]();
     for (;;) {

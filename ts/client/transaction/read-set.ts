@@ -13,12 +13,12 @@ import { COMMAND } from '../../proto/command-batch.js';
 import { retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import { type Command, createCommand } from '../options.js';
-import { EMPTY_RANGE, type Range } from '../range.js';
 import { countCommand } from '../writes/transact-commands.js';
+import { EMPTY_RANGE, type KeyRange } from '../../base/key-range.js';
 
 /** The part of a scan that the callback has consumed, and the number of stored keys in it. */
 export interface ScannedRange {
-  range: Range;
+  range: KeyRange;
   count: number;
 }
 

@@ -7,8 +7,8 @@ import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
-import { contains, type Range } from '../range.js';
 import { keyId } from './read-set.js';
+import { contains, type KeyRange } from '../../base/key-range.js';
 
 export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
 
@@ -36,7 +36,7 @@ export class WriteSet {
   }
 
   /** Returns the written keys of `range`, in ascending order. */
-  inRange(range: Range): { key: Uint8Array; writes: KeyWrites }[] {
+  inRange(range: KeyRange): { key: Uint8Array; writes: KeyWrites }[] {
     const written = Array.from(this.#writes, ([id, writes]) => ({ key: fromLatin1(id), writes }));
     return written.filter(({ key }) => contains(range, key)).sort((a, b) => a.key.compare(b.key));
   }

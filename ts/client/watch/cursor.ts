@@ -11,13 +11,13 @@ import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { ChangeLogPosition } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
-import type { Range } from '../range.js';
+import { type KeyRange, isBeforeEnd } from '../../base/key-range.js';
 
 /**
  * The part of a watch that lies in one shard: the key range `[first, end)`, the shard's Raft `group`, and the
  * `position` in its change log.
  */
-export interface ShardCursor extends ChangeLogPosition, Range {
+export interface ShardCursor extends ChangeLogPosition, KeyRange {
   /**
    * The key at which the watch continues its initial scan, which sends the keys that existed when it started. Empty if
    * that scan is complete or was not requested.
@@ -33,18 +33,17 @@ const SHARD_CURSOR_PATTERN = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
  * Returns the smallest valid key of a range. An empty `first` means that the range has no lower bound, but the empty
  * key itself is not valid.
  */
-export function firstKeyOf({ first }: Range): Uint8Array {
+export function firstKeyOf({ first }: KeyRange): Uint8Array {
   return first.length > 0 ? first : SMALLEST_KEY;
 }
 
 /**
  * Applies a shard split to a cursor, and returns the one or two cursors that replace it. Keys from `splitKey` upward
- * continue in the new shard, `group`, at the start of its change log. An empty `end` means that the range has no upper
- * bound.
+ * continue in the new shard, `group`, at the start of its change log.
  */
 export function splitShardCursor(shardCursor: ShardCursor, splitKey: Uint8Array, group: number): ShardCursor[] {
   const { first, end, nextUnsentKey } = shardCursor;
-  if (end.length > 0 && compareBytes(end, splitKey) <= 0) return [shardCursor];
+  if (!isBeforeEnd(splitKey, end)) return [shardCursor];
   if (compareBytes(splitKey, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
   const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, splitKey) < 0;
   return [
@@ -79,7 +78,7 @@ export function countCursorShards(cursor: string): number {
  *
  * @throws TypeError if it is malformed, or RangeError if it belongs to another range.
  */
-export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
+export function decodeCursor(cursor: unknown, range: KeyRange): ShardCursor[] {
   const invalidCursor = (): TypeError =>
     new TypeError('invalid cursor: pass an unmodified cursor string from a watch batch');
   const fromBase64Url = (text = ''): Uint8Array => new Uint8Array(Buffer.from(text, 'base64url'));

@@ -17,10 +17,10 @@ import { KiB } from '../../base/limits.js';
 import { CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { createCommand } from '../options.js';
-import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { type ChangeLogClient, type ChangePage, isTransientError, type RawChange } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
+import { EMPTY_RANGE, type KeyRange, rangeAfterShard, intersect } from '../../base/key-range.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;
@@ -55,12 +55,12 @@ export class ChangePoller {
    * Returns cursors at the current end of the change logs. The watch then sees every write that this client submits
    * after this call, unless the write goes to a shard that is not yet in the client's shard map.
    */
-  async startCursors(range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
+  async startCursors(range: KeyRange, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
     const started: Promise<ShardCursor[]>[] = [];
     let remaining = range;
     do {
       const shard = this.#shardMap.firstShardOf(remaining, /* reverse */ false);
-      started.push(this.#startCursorsInShard(clampToShard(remaining, shard), deadline, signal));
+      started.push(this.#startCursorsInShard(intersect(remaining, shard), deadline, signal));
       remaining = rangeAfterShard(remaining, shard, /* reverse */ false);
     } while (remaining !== EMPTY_RANGE);
     return (await Promise.all(started)).flat();
@@ -71,7 +71,7 @@ export class ChangePoller {
    * enables the shard's change log, and returns `logEnd`: the log's last position and the shard's current end key. If
    * that key shows that the shard has split, the watch on the rest of the range is started recursively.
    */
-  async #startCursorsInShard(range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
+  async #startCursorsInShard(range: KeyRange, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
     for (;;) {
       const result = await this.#changeLog
         .submitCommand(createCommand(COMMAND.retainChanges, firstKeyOf(range)), deadline, signal)
@@ -89,7 +89,7 @@ export class ChangePoller {
         const shard = { first: range.first, end: result.logEnd.end };
         const remaining = rangeAfterShard(range, shard, /* reverse */ false);
         const others = remaining === EMPTY_RANGE ? [] : await this.startCursors(remaining, deadline, signal);
-        return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
+        return [{ ...result.logEnd, ...intersect(range, shard), nextUnsentKey: EMPTY }, ...others];
       }
       await this.#changeLog.sleepWithJitter(RETRY_DELAY_MS);
     }

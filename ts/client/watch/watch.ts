@@ -8,17 +8,18 @@ import { createEntry } from '../entry.js';
 import type { EntryCodec } from '../entry-codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
 import { validateFlag, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
-import { BOUNDS, type Range, resolveRange } from '../range.js';
+import { BOUNDS, resolveRange } from '../range.js';
 import { isHistoryLost, isTransientError, type RawChange } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import type { ChangePoller } from './poller.js';
+import type { KeyRange } from '../../base/key-range.js';
 
 /** A bit mask of the kinds of change that a watch reports. */
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
 const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
 
 interface WatchPlan {
-  readonly range: Range;
+  readonly range: KeyRange;
   /**
    * If true, the watch starts with an *initial scan*: a `put` for every existing key, followed by `ready`. If the watch
    * later misses changes, it emits `reset` and scans again instead of failing.
@@ -166,7 +167,7 @@ export class Watcher {
   }
 }
 
-function parseWatchRange(codec: EntryCodec<unknown, unknown>, options: WatchOptions<unknown>): Range {
+function parseWatchRange(codec: EntryCodec<unknown, unknown>, options: WatchOptions<unknown>): KeyRange {
   if (!('key' in options)) return codec.encodeRange(options);
   const key = codec.encodeKey(options.key);
   if (BOUNDS.some((name) => options[name] !== undefined))

@@ -17,7 +17,7 @@
 // Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
 //          write is routed while the queue `isOutdated`.
 // Tested:  test/unit/client/large-deletions.test.ts, test/unit/client/shards-random.test.ts
-import { type Bytes, compareBytes } from '../../base/bytes.js';
+import { type Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, isRangeKind } from '../../proto/command-batch.js';
@@ -25,10 +25,10 @@ import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import type { Lane } from '../pipeline.js';
 import type { QueueProgress } from '../queue-progress.js';
-import { EMPTY_RANGE, overlaps, type Range, RangeSet } from '../range.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import type { WriteCall, WriteLocation } from './call.js';
+import { EMPTY_RANGE, overlaps, type KeyRange, RangeSet, hasKeys } from '../../base/key-range.js';
 
 /** Identifies the pipeline for a write. */
 export interface Route {
@@ -52,7 +52,7 @@ export interface LocatedWrite {
   readonly commands: readonly Command[];
   readonly hashes: readonly number[];
   /** The ranges of its conditions. */
-  readonly ranges: readonly Range[];
+  readonly ranges: readonly KeyRange[];
   readonly shards: readonly Shard[];
   /**
    * The default coordinator. For a `transact` command, it is the shard with the highest Raft group id; for other
@@ -65,14 +65,14 @@ export interface LocatedWrite {
 export function locateWrite(shardMap: ClientShardMap, call: WriteCall, commands: readonly Command[]): LocatedWrite {
   const hashes: number[] = [];
   const shards: Shard[] = [];
-  const ranges: Range[] = [];
+  const ranges: KeyRange[] = [];
   const addShard = (shard: Shard): void => {
     if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
   };
   for (const command of commands) {
     if (command.kind === COMMAND.countIs) {
       const range = rangeOf(command);
-      if (range.end.length === 0 || compareBytes(range.first, range.end) < 0) ranges.push(range);
+      if (hasKeys(range)) ranges.push(range);
       shardMap.shardsOf(range).forEach(addShard);
     }
     // The `transact` command that starts a transaction has no key.
@@ -109,7 +109,7 @@ interface TrackedWrite {
   readonly call: WriteCall;
   readonly hashes: readonly number[];
   readonly shards: readonly Shard[];
-  readonly ranges: readonly Range[];
+  readonly ranges: readonly KeyRange[];
   readonly pipeline: PipelineState;
 }
 
@@ -121,7 +121,7 @@ interface PipelineWrites {
 
 interface DeletionBarrier {
   /** Recorded here because the deletion itself changes on a response, while writes are still waiting. */
-  readonly range: Range;
+  readonly range: KeyRange;
   /**
    * True if the current step is in a detached pipeline. The barrier then lasts until its response, despite a timeout.
    */
@@ -210,7 +210,7 @@ export class DependencyQueue implements WriteLocation {
   #followsWaitingWrite({ call, commands, hashes, ranges, shards, coordinator }: LocatedWrite): boolean {
     // A range cannot be compared with hashes, so a deletion follows all waiting writes of its shard.
     if (call.decoder.deletion !== undefined) return this.#waitingGroups.has(coordinator.group);
-    if (shards.some((shard) => overlapsAny(shard, ranges) && this.#waitingGroups.has(shard.group))) return true;
+    if (shards.some((shard) => reachesShard(shard, ranges) && this.#waitingGroups.has(shard.group))) return true;
     if (anyTouches(commands, this.#waitingRanges)) return true;
     return hashes.some((hash) => this.#waitingKeyHashes.has(hash));
   }
@@ -221,7 +221,7 @@ export class DependencyQueue implements WriteLocation {
     return false;
   }
 
-  #setDeletionBarrier(call: WriteCall, range: Range, isDetached: boolean): void {
+  #setDeletionBarrier(call: WriteCall, range: KeyRange, isDetached: boolean): void {
     if (range === EMPTY_RANGE) this.#deletionBarriers.delete(call);
     else {
       this.#deletionBarriers.set(call, { range, isDetached });
@@ -279,7 +279,7 @@ export class DependencyQueue implements WriteLocation {
       const isInTrackedRange = anyTouches(commands, trackedRanges);
       if (ranges.length === 0 && !isInTrackedRange) continue;
       const conflicts = (earlier: TrackedWrite): boolean =>
-        (isInTrackedRange && earlier.ranges.length > 0) || earlier.shards.some((shard) => overlapsAny(shard, ranges));
+        (isInTrackedRange && earlier.ranges.length > 0) || earlier.shards.some((shard) => reachesShard(shard, ranges));
       const last = writes.findLast(
         (earlier) => earlier.call.order < call.order && earlier.call.mayStillApply && conflicts(earlier),
       );
@@ -288,7 +288,7 @@ export class DependencyQueue implements WriteLocation {
     return found;
   }
 
-  #hasTrackedWriteIn(range: Range, beforeOrder: number): boolean {
+  #hasTrackedWriteIn(range: KeyRange, beforeOrder: number): boolean {
     return this.#tracked.some(
       ({ call, shards }) =>
         call.order < beforeOrder && call.mayStillApply && shards.some((shard) => overlaps(shard, range)),
@@ -439,16 +439,16 @@ export class DependencyQueue implements WriteLocation {
   }
 }
 
-function rangeOf({ key, value }: Command): Range {
+function rangeOf({ key, value }: Command): KeyRange {
   return { first: Buffer.from(key), end: Buffer.from(value) };
 }
 
-function overlapsAny(shard: Shard, ranges: readonly Range[]): boolean {
+function reachesShard(shard: Shard, ranges: readonly KeyRange[]): boolean {
   return ranges.some((range) => overlaps(shard, range));
 }
 
 /** Creates the set for its first range, so that writes need no range lookups until then. */
-function addRanges(set: RangeSet | undefined, ranges: readonly Range[]): RangeSet | undefined {
+function addRanges(set: RangeSet | undefined, ranges: readonly KeyRange[]): RangeSet | undefined {
   if (ranges.length === 0) return set;
   const union = set ?? new RangeSet();
   for (const range of ranges) union.add(range);

@@ -9,8 +9,8 @@ import { LIMITS } from '../../base/limits.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { COMMAND_STATUS } from '../../proto/result-batch.js';
 import type { Command } from '../options.js';
-import { clampToShard, EMPTY_RANGE, type Range, rangeAfterShard } from '../range.js';
 import type { Shard } from '../shard-map.js';
+import { EMPTY_RANGE, type KeyRange, rangeAfterShard, intersect } from '../../base/key-range.js';
 
 /** The keys of one step of a large deletion. Even with the longest keys, a shard never refuses this many. */
 const STEP_KEYS = 10_000;
@@ -21,12 +21,12 @@ export class RangeDeletion {
   /** True if keys are deleted from the highest to the lowest. */
   readonly reverse: boolean;
   /** The part of the range whose deletion has not been confirmed yet. */
-  remaining: Range;
+  remaining: KeyRange;
   /**
    * The part of `remaining` that is left once the current shard is done. The client holds back its later writes to
    * these keys, so that the deletion cannot remove them.
    */
-  afterCurrentShard: Range = EMPTY_RANGE;
+  afterCurrentShard: KeyRange = EMPTY_RANGE;
   /**
    * True if the current shard may need another step after the current one. The client then holds back its later writes
    * to `remaining`. It changes only when the next step is routed, so that no write can get ahead of that step.
@@ -42,7 +42,7 @@ export class RangeDeletion {
   /** True if a step has made progress since the last `takeNextDeadline`. */
   #hasProgressed = false;
 
-  constructor(range: Range, limit: number, reverse: boolean, timeoutMs: number) {
+  constructor(range: KeyRange, limit: number, reverse: boolean, timeoutMs: number) {
     this.remaining = range;
     this.#limitLeft = limit;
     this.reverse = reverse;
@@ -56,7 +56,7 @@ export class RangeDeletion {
   }
 
   commandFor(shard: Shard): Command {
-    const { first, end } = clampToShard(this.remaining, shard);
+    const { first, end } = intersect(this.remaining, shard);
     const limit = this.#stepLimit;
     return {
       kind: COMMAND.deleteRange,

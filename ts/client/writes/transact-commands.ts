@@ -11,7 +11,8 @@ import {
   validateOptionNames,
   validateTtl,
 } from '../options.js';
-import { BOUNDS, type Range } from '../range.js';
+import { BOUNDS } from '../range.js';
+import type { KeyRange } from '../../base/key-range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
 const OPERATION_FIELDS = [
@@ -33,7 +34,7 @@ export function conditionCommand(when: Condition<unknown, unknown>, codec: AnyCo
 }
 
 /** Creates the condition that a range has exactly `count` keys. */
-export function countCommand({ first, end }: Range, count: number): Command {
+export function countCommand({ first, end }: KeyRange, count: number): Command {
   return createCommand(COMMAND.countIs, first, end, count);
 }
 

@@ -12,6 +12,7 @@ import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import { type CachedValue, ValueLookup } from '../../kv/reads/value-lookup.js';
 import { attachStorage, type Storage } from '../../storage/index.js';
 import { SLOT } from './protocol.js';
+import { partitionPoint } from '../../base/search.js';
 
 export class DirectReads {
   readonly #slots: Int32Array;
@@ -71,14 +72,7 @@ export class DirectReads {
   }
 }
 
-/** Returns the index of the last start that is not above `key`. */
+
 function indexOfShard(starts: readonly string[], key: string): number {
-  let low = 0;
-  let high = starts.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((starts[middle] as string) <= key) low = middle + 1;
-    else high = middle;
-  }
-  return low - 1;
+  return partitionPoint(starts, (start) => start <= key) - 1;
 }

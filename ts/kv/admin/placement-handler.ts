@@ -111,7 +111,7 @@ export class PlacementHandler {
     const shard = this.#deps.cluster.shardMap.shardOf(key);
     if (shard === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this key is not known yet. Retry');
     if (shard.start === key) return;
-    const prefix = await findQueuePrefix(this.#deps.client, shard, key).catch((cause) => {
+    const prefix = await findQueuePrefix(this.#deps.client, { ...shard, first: shard.start }, key).catch((cause) => {
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot read shard ${shard.group} to split it. Retry`, { cause });
     });
     if (prefix === undefined || prefix === key) return;

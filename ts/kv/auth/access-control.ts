@@ -15,6 +15,7 @@ import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
+import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process
@@ -36,12 +37,6 @@ export interface Credentials {
   readonly certificate?: string | undefined;
 }
 
-/** The half-open key range [`first`, `end`). An empty bound leaves that side unbounded. */
-export interface KeyRange {
-  readonly first: Uint8Array;
-  readonly end: Uint8Array;
-}
-
 /** A range that contains exactly one key. This is the common case, so `end` is computed only on demand. */
 export class SingleKeyRange implements KeyRange {
   readonly first: Uint8Array;
@@ -51,8 +46,7 @@ export class SingleKeyRange implements KeyRange {
   }
 
   get end(): Uint8Array {
-    // Appends a zero byte, which gives the next key in sort order.
-    return Buffer.concat([this.first], this.first.length + 1);
+    return singleKeyRange(this.first).end;
   }
 }
 
@@ -138,7 +132,6 @@ export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
 
 export const OBSERVE: Permission = { right: 'observe' };
 export const ADMIN: Permission = { right: 'admin' };
-export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
 /**
  * Read permission for an empty range, required by scripts that declare no keys. Any caller with at least one readable
  * prefix has it.

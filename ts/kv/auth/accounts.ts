@@ -9,22 +9,15 @@
 //          `maxAgeMs`, users are allowed only stale reads and status requests unless a quorum has confirmed the table
 //          that recently.
 // Tested:  test/integration/auth
-import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
+import { equalBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { aclScopeOf, encodeLists } from '../../proto/redis-request.js';
 import { hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
-import {
-  type AccessPolicy,
-  ANONYMOUS_USER,
-  type Identity,
-  type KeyRange,
-  type Permission,
-  SingleKeyRange,
-  UNRESTRICTED,
-} from './access-control.js';
+import { type AccessPolicy, ANONYMOUS_USER, type Identity, type Permission, SingleKeyRange, UNRESTRICTED } from './access-control.js';
 import { FairShare, Quota } from './quota.js';
 import { ROOT, type StoredUser, toTokenInfo } from './user-table.js';
+import { type KeyRange, hasKeys, covers, prefixRange } from '../../base/key-range.js';
 
 /** A user's identity. The object is replaced when the user's rights change. */
 interface Account extends Identity {
@@ -179,13 +172,8 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
 /** Returns whether every key of the range starts with `prefix`. */
 function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
   if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
-  const { first, end } = keys;
-  if (end.length > 0 && equalBytes(first, end)) return true; // the range is empty
-  // The lowest key above all keys with this prefix, if there is one. An empty `end` means unbounded.
-  const upperBound = prefixEnd(prefix);
-  return (
-    startsWith(first, prefix) && (upperBound === undefined || (end.length > 0 && compareBytes(end, upperBound) <= 0))
-  );
+    const hasEqualBounds = !hasKeys(keys) && equalBytes(keys.first, keys.end);
+  return hasEqualBounds || (startsWith(keys.first, prefix) && covers(prefixRange(prefix), keys));
 }
 
 function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {

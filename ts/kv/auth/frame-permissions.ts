@@ -1,9 +1,9 @@
 // Computes the permissions that a client's request frame requires. A frame may hold a batch of commands, and is
 // authorized or rejected as a whole.
-import { compareBytes } from '../../base/bytes.js';
+import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
-import { decodeCrossShardSnapshotRequest, rangeFromHex } from '../../proto/cross-shard-snapshot.js';
+import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
@@ -11,15 +11,8 @@ import { decodeReadKeys, decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
-import {
-  ADMIN,
-  ALL_KEYS,
-  asStaleReads,
-  keyPermission,
-  OBSERVE,
-  type Permission,
-  SingleKeyRange,
-} from './access-control.js';
+import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission, SingleKeyRange } from './access-control.js';
+import { ALL_KEYS, singleKeyRange, fromLatin1Range } from '../../base/key-range.js';
 
 const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
   new Set(names.map((name) => COMMAND[name]));
@@ -71,8 +64,7 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     }
     case FRAME.crossShardSnapshot: {
       const request = decodeCrossShardSnapshotRequest(body);
-      // A cross-shard snapshot is a point-in-time view of several key ranges, whose bounds are sent in hexadecimal.
-      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: rangeFromHex(range) }));
+      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: fromLatin1Range(range) }));
       return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
@@ -123,8 +115,8 @@ function watchPermissions({ first, end, nextUnsentKey, kinds: changeKindMask }: 
   // too.
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
-  // permission. The single-key range ends at the key plus a zero byte.
+  // permission.
   const isOwnLockGrant =
-    changeKindMask === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+    changeKindMask === 1 << CHANGE.lockAvailable && equalBytes(end, singleKeyRange(first).end);
   return isOwnLockGrant ? [] : [range];
 }

@@ -15,6 +15,7 @@ import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
 import type { SnapshotHandler } from './snapshot-handler.js';
+import { ALL_KEYS } from '../../base/key-range.js';
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
@@ -29,7 +30,6 @@ const PROBE_TIMEOUT_MS = 60_000;
 const PEER_RETRY_TIMEOUT_MS = 4_000;
 
 const EMPTY_BYTES = new Uint8Array(0);
-const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
 export type { ByteStream };

@@ -1,22 +1,15 @@
 // Runs the steps of cross-shard snapshots on the shards that this node leads: turns steps, applied entries and timeouts
 // into events for the state machine in participant-state.ts, and performs its effects.
 
-import { prefixEnd } from '../../base/bytes.js';
+import { toLatin1, fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handle.js';
-import {
-  type HexKeyRange,
-  type PinnedShard,
-  type ShardLock,
-  type SnapshotStep,
-  type StepReply,
-  toHex,
-} from '../../proto/cross-shard-snapshot.js';
+import { type PinnedShard, type ShardLock, type SnapshotStep, type StepReply } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
-import type { StateMachine, TransactionLockInfo } from '../../storage/index.js';
+import { type StateMachine, type TransactionLockInfo, clientKeysOf } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import {
   type ParticipantEffect,
@@ -24,6 +17,7 @@ import {
   type ParticipantState,
   transition,
 } from './participant-state.js';
+import { type KeyRange, singleKeyRange, prefixRange, toLatin1Range } from '../../base/key-range.js';
 
 /** A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed. */
 export const BARRIER_TIMEOUT_MS = 1_500;
@@ -155,7 +149,7 @@ export class SnapshotParticipant {
       // These two steps only use the read snapshots, and do not change the phase.
       case 'fetch': {
         const { coordinator: group, name } = step.lock;
-        const chunk = this.#stateMachine.pinnedWriteSet(id, group, Buffer.from(name, 'hex'), step.chunkIndex);
+        const chunk = this.#stateMachine.pinnedWriteSet(id, group, fromLatin1(name), step.chunkIndex);
         return this.#reply({ chunk: Buffer.from(chunk).toString('base64') });
       }
       case 'resolve':
@@ -321,9 +315,9 @@ export class SnapshotParticipant {
   }
 
   /** Returns undefined if the first split has left the group with only cluster metadata. */
-  #rangeOf(group: number): { readonly first: string; readonly end: string } | undefined {
-    const range = this.#stateMachine.keyRange(group);
-    return range === null || range.system ? undefined : { first: toHex(range.start), end: toHex(range.end) };
+  #rangeOf(group: number): KeyRange<string> | undefined {
+    const range = clientKeysOf(this.#stateMachine.keyRange(group));
+    return range && toLatin1Range(range);
   }
 }
 
@@ -347,15 +341,13 @@ function findGrownGroup({ targets, pinnedIndexes }: LocalSnapshot): number | und
 function locksOnKeysOf(group: number, locks: readonly TransactionLockInfo[]): ShardLock[] {
   return locks
     .filter(({ coordinator }) => coordinator !== group)
-    .map((lock) => ({ name: toHex(lock.name), group, coordinator: lock.coordinator, ...rangeOfLock(lock) }));
+    .map((lock) => ({ name: toLatin1(lock.name), group, coordinator: lock.coordinator, ...rangeOfLock(lock) }));
 }
 
-function rangeOfLock({ first, last }: TransactionLockInfo): HexKeyRange {
-  const isLastShort = last.length < LOCK_BOUND_BYTES_MAX;
-  return {
-    first: toHex(first.subarray(0, LOCK_BOUND_BYTES_MAX)),
-    end: isLastShort ? `${toHex(last)}00` : toHex(prefixEnd(last.subarray(0, LOCK_BOUND_BYTES_MAX)) ?? ''),
-  };
+function rangeOfLock({ first, last }: TransactionLockInfo): KeyRange<string> {
+  const { end } =
+    last.length < LOCK_BOUND_BYTES_MAX ? singleKeyRange(last) : prefixRange(last.subarray(0, LOCK_BOUND_BYTES_MAX));
+  return toLatin1Range({ first: first.subarray(0, LOCK_BOUND_BYTES_MAX), end });
 }
 
 function isStillLeader({ replica, term }: Leadership): boolean {

@@ -1,22 +1,13 @@
 // Decides which groups take part in a cross-shard snapshot, a point-in-time view of several shards.
-import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import {
-  compareByFirstKey,
-  findShardForKey,
-  type HexKeyRange,
-  overlapsAny,
-  type PinnedShard,
-  rangeFromHex,
-  type ShardLock,
-  type StepReply,
-} from '../../proto/cross-shard-snapshot.js';
+import { type PinnedShard, type ShardLock, type StepReply } from '../../proto/cross-shard-snapshot.js';
 import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
+import { type KeyRange, isBeforeEnd, laterEnd, compareByFirstKey, findRange, overlapsAny, fromLatin1Range } from '../../base/key-range.js';
 
 /** The keys that a snapshot must cover. */
 export interface SnapshotScope {
   /** Sorted and disjoint. */
-  readonly ranges: readonly HexKeyRange[];
+  readonly ranges: readonly KeyRange<string>[];
   /** True if no key outside `ranges` will be read. By default, the snapshot covers all keys of their shards. */
   readonly readsOnlyRanges?: boolean;
 }
@@ -90,25 +81,22 @@ export function mergePlans(plans: readonly SnapshotPlan[]): SnapshotPlan {
   return { shards: [...shardByGroup.values()].sort(compareByFirstKey), nodeByGroup, mayRead };
 }
 
-export function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
+export function groupsCovering(map: ShardMap, ranges: readonly KeyRange<string>[]): Set<number> {
   const groups = new Set<number>();
-  for (const { first, end } of ranges.map(rangeFromHex)) {
+  for (const { first, end } of ranges.map(fromLatin1Range)) {
     for (let i = shardIndexOf(map, first); ; i++) {
       const shard = map.shards[i];
-      if (shard === undefined || (end.length > 0 && compareBytes(shard.start, end) >= 0)) break;
+      if (shard === undefined || !isBeforeEnd(shard.start, end)) break;
       groups.add(shard.group);
     }
   }
   return groups;
 }
 
-/**
- * Returns whether the shards cover the range without a gap. An empty `end` means unbounded. Keys are hex strings, which
- * sort like their bytes.
- */
-function coversRange(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
-  for (let shard = findShardForKey(shards, first); shard !== undefined; shard = findShardForKey(shards, shard.end)) {
-    if (shard.end === '' || (end !== '' && end <= shard.end)) return true;
+/** Returns whether the shards cover the range without a gap. */
+function coversRange(shards: readonly PinnedShard[], { first, end }: KeyRange<string>): boolean {
+  for (let shard = findRange(shards, first); shard !== undefined; shard = findRange(shards, shard.end)) {
+    if (laterEnd(end, shard.end) === shard.end) return true;
   }
   return false;
 }

@@ -1,6 +1,6 @@
 // Creates the events that requests cause: range deletions, FLUSHDB and FLUSHALL, and administrative actions.
-import { formatKey } from '../../base/format-key.js';
 import type { EventType, StoredEvent } from '../../proto/events.js';
+import { type KeyRange, formatRange } from '../../base/key-range.js';
 
 /** Every observer of the cluster can read `message`, so keys and user names belong in `detail` and `user`. */
 export interface NewEvent extends Omit<StoredEvent, 'timeMs' | 'count'> {
@@ -12,11 +12,11 @@ export type RecordEvent = (event: NewEvent) => void;
 export const UNKNOWN_OUTCOME = ' (outcome unknown)';
 
 /** @param deletedCount - Undefined if the outcome is unknown. */
-export function rangeDeletionEvent(first: Uint8Array, end: Uint8Array, deletedCount: number | undefined): NewEvent {
+export function rangeDeletionEvent(range: KeyRange, deletedCount: number | undefined): NewEvent {
   return {
     type: 'range-deletion',
     message: `range deletion${deletedCount === undefined ? UNKNOWN_OUTCOME : ''}`,
-    detail: `from ${first.length > 0 ? formatKey(first) : 'the start'} to ${end.length > 0 ? formatKey(end) : 'the end'}`,
+    detail: formatRange(range),
     deletedCount,
   };
 }

@@ -12,13 +12,14 @@ import { readResponse } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import { auditEvent, type RecordEvent, rangeDeletionEvent } from './event.js';
+import type { KeyRange } from '../../base/key-range.js';
 
 const OBSERVED_COMMANDS = [COMMAND.deleteRange, COMMAND.events];
 /** The bounds of a deleted range are truncated to this length, which is more than an event displays. */
 const BOUND_BYTES_MAX = 256;
 
 /** The bounds of a batch's range deletions, by the position of the command. */
-type Deletions = ReadonlyMap<number, readonly [first: Uint8Array, end: Uint8Array]>;
+type Deletions = ReadonlyMap<number, KeyRange>;
 
 export class RequestEvents {
   readonly #record: RecordEvent;
@@ -65,12 +66,12 @@ export class RequestEvents {
 
 function deletionsIn(body: Uint8Array): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
-  const deletions = new Map<number, [Uint8Array, Uint8Array]>();
+  const deletions = new Map<number, KeyRange>();
   let [position, partsLeft] = [0, 0];
   for (const { kind, key, value, parts } of decodeCommands(body)) {
     if (partsLeft-- > 0) continue;
     if (kind === COMMAND.events) throw malformed('an events command, which only nodes may send');
-    if (kind === COMMAND.deleteRange) deletions.set(position, [copy(key), copy(value)]);
+    if (kind === COMMAND.deleteRange) deletions.set(position, { first: copy(key), end: copy(value) });
     partsLeft = parts;
     position++;
   }
@@ -92,7 +93,7 @@ function recordResults(body: Uint8Array, deletions: Deletions, shard: number, re
       for (let left = results.conditionCount; left > 0; left--) results.next();
     } else if (bounds !== undefined && results.commandStatus === COMMAND_STATUS.ok && results.number > 0)
       record({
-        ...rangeDeletionEvent(...bounds, results.number),
+        ...rangeDeletionEvent(bounds, results.number),
         shard,
         writeId: `${shard}/${results.firstRevision + position}`,
       });
@@ -100,5 +101,5 @@ function recordResults(body: Uint8Array, deletions: Deletions, shard: number, re
 }
 
 function recordUnknown(deletions: Deletions, record: RecordEvent): void {
-  for (const bounds of deletions.values()) record(rangeDeletionEvent(...bounds, undefined));
+  for (const bounds of deletions.values()) record(rangeDeletionEvent(bounds, undefined));
 }

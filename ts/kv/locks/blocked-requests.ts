@@ -15,7 +15,8 @@ import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { PendingRequest, RequestBudget, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
-import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
+import { type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
+import { type KeyRange, toLatin1Range } from '../../base/key-range.js';
 
 /**
  * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
@@ -187,17 +188,16 @@ function sessionOf(frame: Uint8Array): number {
 /** Returns a lock request for the keys and ranges of a read, scan or write. */
 function lockRequestOf(frame: Uint8Array, priority: LockPriority): LockRequest {
   const body = frameBody(frame);
-  const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];
   if (frame[0] === FRAME.read) return new LockRequest('read', priority, decodeReadKeys(body).map(toLatin1).sort());
   if (frame[0] === FRAME.scan) {
-    const { first, end } = decodeScanRequest(body);
-    return new LockRequest('read', priority, [toLatin1(first)], [rangeOf(first, end)]);
+    const range = toLatin1Range(decodeScanRequest(body));
+    return new LockRequest('read', priority, [range.first], [range]);
   }
   const commands = decodeCommands(body);
-  const ranges = commands.flatMap(({ kind, key, value }): KeyRange[] => {
-    if (isRangeKind(kind)) return [rangeOf(key, value)];
+  const ranges = commands.flatMap(({ kind, key, value }): KeyRange<string>[] => {
+    if (isRangeKind(kind)) return [toLatin1Range({ first: key, end: value })];
     // A `journal` command writes keys that extend `key`.
-    return kind === COMMAND.journal ? [[toLatin1(key), `${toLatin1(key)}\xff`]] : [];
+    return kind === COMMAND.journal ? [{ first: toLatin1(key), end: `${toLatin1(key)}\xff` }] : [];
   });
   return new LockRequest('write', priority, commands.map(({ key }) => toLatin1(key)).sort(), ranges);
 }

@@ -19,15 +19,14 @@
 
 import { toLatin1 } from '../../base/bytes.js';
 import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
+import { partitionPoint } from '../../base/search.js';
+import { type KeyRange, isBeforeEnd } from '../../base/key-range.js';
 
 /**
  * The age of a request, as a Latin-1 string that is smaller for an older one: `| Unix ms u48 | group u32 | counter u32
  * |`, all big-endian. Only the requests of one lock attempt have equal priorities.
  */
 export type LockPriority = string;
-
-/** A half-open range. An empty `end` means that it has no upper bound. */
-export type KeyRange = readonly [first: string, end: string];
 
 export class LockRequest {
   /** Sorted in ascending order. */
@@ -36,7 +35,7 @@ export class LockRequest {
    * The key ranges that the request reads, writes or locks. The first key of each must also be in `keys`, because
    * `overlaps` relies on one of two overlapping ranges containing the start of the other.
    */
-  readonly ranges: readonly KeyRange[];
+  readonly ranges: readonly KeyRange<string>[];
   /**
    * A transaction's lock conflicts with every overlapping request. An ordinary read or write conflicts only with such
    * locks.
@@ -60,7 +59,7 @@ export class LockRequest {
     kind: LockRequest['kind'],
     priority: LockPriority,
     keys: readonly string[],
-    ranges: readonly KeyRange[] = [],
+    ranges: readonly KeyRange<string>[] = [],
   ) {
     this.kind = kind;
     this.priority = priority;
@@ -88,20 +87,14 @@ export class LockRequest {
   }
 
   #hasKeyInRangesOf({ ranges }: LockRequest): boolean {
-    return ranges.some(([first, end]) => {
+    return ranges.some(({ first, end }) => {
       const key = this.#firstKeyAtOrAfter(first);
-      return key !== undefined && (end === '' || key < end);
+      return key !== undefined && isBeforeEnd(key, end);
     });
   }
 
   #firstKeyAtOrAfter(first: string): string | undefined {
-    let [low, high] = [0, this.keys.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((this.keys[middle] ?? '') < first) low = middle + 1;
-      else high = middle;
-    }
-    return this.keys[low];
+    return this.keys[partitionPoint(this.keys, (key) => key < first)];
   }
 }
 

@@ -1,4 +1,4 @@
-import { compareBytes, equalBytes } from '../../base/bytes.js';
+import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
@@ -9,11 +9,9 @@ import type { GroupRange, StateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
+import { contains, covers } from '../../base/key-range.js';
 
-/**
- * Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. An
- * empty `range.end` means unbounded. If `range.system` is true, the shard holds only cluster metadata and no user keys.
- */
+/** Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. */
 type CoversKeys = (range: GroupRange) => boolean;
 
 /**
@@ -23,8 +21,7 @@ type CoversKeys = (range: GroupRange) => boolean;
  */
 export function readKeyCoverage(body: Uint8Array): CoversKeys {
   const keys = decodeReadKeys(body);
-  return ({ start, end, system }) =>
-    !system && keys.every((key) => compareBytes(start, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0));
+  return ({ start, end, system }) => !system && keys.every((key) => contains({ first: start, end }, key));
 }
 
 /**
@@ -33,11 +30,8 @@ export function readKeyCoverage(body: Uint8Array): CoversKeys {
  * @throws EraftError ERAFT_BAD_REQUEST
  */
 export function scanKeyCoverage(body: Uint8Array): CoversKeys {
-  const { first, end: scanEnd } = decodeScanRequest(body);
-  return ({ start, end, system }) =>
-    !system &&
-    compareBytes(start, first) <= 0 &&
-    (end.length === 0 || (scanEnd.length > 0 && compareBytes(scanEnd, end) <= 0));
+  const scan = decodeScanRequest(body);
+  return ({ start, end, system }) => !system && covers({ first: start, end }, scan);
 }
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
@@ -186,7 +180,7 @@ export class RevisionWaits {
     const range = stateMachine.keyRange(this.#replica.groupId);
     if (range === null) return;
     const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
-    const frame = revisionProbeFrame(this.#replica.groupId, range, LINEARIZABLE_PROBE, cluster.electionTimeoutMs);
+    const frame = revisionProbeFrame(this.#replica.groupId, { first: range.start, end: range.end }, LINEARIZABLE_PROBE, cluster.electionTimeoutMs);
     this.#isProbing = true;
     this.#deps.client.send(frame, FRAME.scanPage, (response) => {
       this.#isProbing = false;

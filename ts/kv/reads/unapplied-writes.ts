@@ -3,6 +3,7 @@ import { KeyedMap } from '../../base/keyed-hash.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
 import { type LogStore, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
+import { type KeyRange, contains } from '../../base/key-range.js';
 
 /** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
 const LOG_BYTES_MAX = 1024 * 1024;
@@ -28,8 +29,7 @@ export class UnappliedWrites {
   readonly #log: LogStore;
   readonly #groupId: number;
   readonly #keys = new KeyedMap<string, true>();
-  /** An empty `end` means unbounded. Keys are Latin-1 strings, which sort like their bytes. */
-  readonly #ranges: { readonly first: string; readonly end: string }[] = [];
+  readonly #ranges: KeyRange<string>[] = [];
   #lastIndex: number;
   #bytesLeft = LOG_BYTES_MAX;
   #areKeysKnown = true;
@@ -53,7 +53,7 @@ export class UnappliedWrites {
   /** Returns whether an entry may change the key. Requires that `extendTo` has returned true. */
   mayChange(keyBytes: Uint8Array): boolean {
     const key = toLatin1(keyBytes);
-    return this.#keys.has(key) || this.#ranges.some(({ first, end }) => first <= key && (end === '' || key < end));
+    return this.#keys.has(key) || this.#ranges.some((range) => contains(range, key));
   }
 
   /** Adds as many of the entries up to index `to` as one read of the log returns. Returns false if any key may change. */

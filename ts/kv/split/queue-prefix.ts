@@ -10,6 +10,7 @@ import { stampRequest } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
+import { type KeyRange, contains } from '../../base/key-range.js';
 
 /** The types of the keys that queue libraries maintain, by the part of their name that follows the queue prefix. */
 const QUEUE_KEY_TYPES = Object.entries({
@@ -31,11 +32,8 @@ const COLONS_MAX = 16;
 /** Returns the queue prefix with which `key` begins, if any. Keys are Latin-1 strings. */
 export type QueuePrefixLookup = (key: string) => Promise<string | undefined>;
 
-/** A shard and its key range. An empty `end` is unbounded. */
-interface ShardRange {
+interface ShardRange extends KeyRange<string> {
   readonly group: number;
-  readonly start: string;
-  readonly end: string;
 }
 
 /** @param names - The entries of `QUEUE_KEY_TYPES` that exist under `prefix`. */
@@ -64,16 +62,16 @@ export async function findQueuePrefix(
 /** Returns the types of those `keys` that exist in the shard. */
 async function readTypes(
   client: InternalClient,
-  { group, start, end }: ShardRange,
+  shard: ShardRange,
   keys: readonly string[],
 ): Promise<ReadonlyMap<string, string>> {
   const types = new Map<string, string>();
-  const shardKeys = keys.filter((key) => key.length <= LIMITS.keyBytesMax && key >= start && (end === '' || key < end));
+  const shardKeys = keys.filter((key) => key.length <= LIMITS.keyBytesMax && contains(shard, key));
   if (shardKeys.length === 0) return types;
   const buffer = new ReadKeyBuffer();
   for (const key of shardKeys) buffer.add(fromLatin1(key));
   const frame = buffer.encodeFrame(CONSISTENCY.linearizable, READ_FLAG.noValues, /* minRevision */ 0);
-  stampRequest(frame, FRAME.read, /* requestId */ 0, /* deadlineMs */ 0, group);
+  stampRequest(frame, FRAME.read, /* requestId */ 0, /* deadlineMs */ 0, shard.group);
   const { entries } = decodeReadResult(await client.request(frame, FRAME.readReply, copyBody));
   for (const key of shardKeys) if (entries.next() && entries.present) types.set(key, entries.collection ?? 'string');
   return types;

@@ -1,4 +1,3 @@
-import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -19,6 +18,7 @@ import type { SizeSplitCheck } from './by-size.js';
 import type { LoadMeter } from './load-meter.js';
 import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
 import type { SplitDecision } from './split-key.js';
+import { type KeyRange, contains, toLatin1Range } from '../../base/key-range.js';
 
 /**
  * While the placement controller rejects a split by size, `scanSize` skips the scan. Once in this many retries it scans
@@ -41,9 +41,7 @@ interface ShardSplitMonitorDeps {
 export class ShardSplitMonitor {
   readonly #deps: ShardSplitMonitorDeps;
   readonly #shard: Shard;
-  /** The shard's key range. Keys are Latin-1 strings, and an empty `#end` is unbounded. */
-  readonly #start: string;
-  readonly #end: string;
+  readonly #range: KeyRange<string>;
   readonly #term: number;
   readonly #limits: SplitLimits;
   readonly #queuePrefixOf: QueuePrefixLookup;
@@ -61,14 +59,12 @@ export class ShardSplitMonitor {
     const { replica, meter } = shard;
     this.#deps = deps;
     this.#shard = shard;
-    this.#start = toLatin1(start);
-    this.#end = toLatin1(end);
+    this.#range = toLatin1Range({ first: start, end });
     this.#term = replica.term;
     this.#limits = effectiveSplitLimits(deps.cluster.membership.conf.splitLimits);
-    const range = { group: replica.groupId, start: this.#start, end: this.#end };
+    const range = { group: replica.groupId, ...this.#range };
     this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
-    const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
-    this.#loadCheck = new LoadSplitCheck(meter, containsKey, deps.clock.now());
+    this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
     this.#sizeCheck =
       this.#limits.size === null ? null : deps.createSizeCheck(replica.groupId, meter, this.#limits.size);
   }
@@ -81,7 +77,7 @@ export class ShardSplitMonitor {
     // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
     // away.
     const isUnchanged =
-      descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
+      descriptor?.end === this.#range.end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
     // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
@@ -123,7 +119,7 @@ export class ShardSplitMonitor {
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision =
-      reason === '' ? await this.#sizeCheck.measure(this.#start, this.#queuePrefixOf, () => this.isValid) : { reason };
+      reason === '' ? await this.#sizeCheck.measure(this.#range.first, this.#queuePrefixOf, () => this.isValid) : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }
@@ -156,7 +152,7 @@ export class ShardSplitMonitor {
    * @returns The reason for a rejection, or an empty string on success.
    */
   async #requestSplit(exceededLimit: ExceededLimit, key: string): Promise<string> {
-    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
+    const keys = { start: base64Of(this.#range.first), end: base64Of(this.#range.end), key: base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
       const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });

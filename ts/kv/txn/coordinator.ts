@@ -22,7 +22,7 @@ import {
   encodeLockRequests,
   WANTS,
 } from '../../proto/txn.js';
-import { type KeyRange, type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
+import { type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import type { WritePipeline } from '../write-pipeline.js';
@@ -299,11 +299,7 @@ export class Coordinator implements ResponseInterceptor {
   #lockLocal(attempt: RunningAttempt, keys: readonly string[]): void {
     const { clock, lockQueue, replica, steps } = this.#deps;
     const group = replica.groupId;
-    const gaps: KeyRange[] = [];
-    for (const key of keys) {
-      const gap = attempt.gaps?.get(key);
-      if (gap !== undefined) gaps.push([key, gap.end]);
-    }
+    const gaps = keys.flatMap((key) => attempt.gaps?.get(key) ?? []);
     const request = new LockRequest('lock', attempt.priority, keys, gaps);
     attempt.localLock = request;
     const wound = (): void => {

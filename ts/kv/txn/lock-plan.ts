@@ -3,12 +3,11 @@
 // Ranges are divided into *gaps*, which contain no named key, and cross neither a shard boundary nor the bound of any
 // range. Keys and gaps are therefore disjoint, and the rest of the protocol handles a gap as it does a key, under the
 // name of its first key. native/core/src/store/txn/range_condition.rs has the safety argument.
-//
-// Keys are Latin-1 strings, which sort in byte order. An empty `end` means unbounded.
 import { fromLatin1, nextKey, toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import { type CountedRange, WANTS } from '../../proto/txn.js';
+import { ALL_KEYS, laterEnd, overlaps, compareByFirstKey } from '../../base/key-range.js';
 
 export interface LockPlan {
   /** The named keys and the first key of each gap. A key maps to its `WANTS` bits. */
@@ -49,22 +48,18 @@ export function planRangeLocks(
 
 /** Returns disjoint ranges in key order. Each has the highest count of its ranges, so no scan stops too early. */
 function mergeOverlapping(ranges: readonly CountedRange[]): CountedRange[] {
-  const merged: { first: string; end: string; count: number }[] = [];
-  for (const range of [...ranges].sort((a, b) => Number(a.first > b.first) - Number(a.first < b.first))) {
+  const merged: CountedRange[] = [];
+  for (const range of ranges.toSorted(compareByFirstKey)) {
     const last = merged.at(-1);
-    if (last === undefined || (last.end !== '' && last.end <= range.first)) merged.push({ ...range });
-    else {
-      if (last.end !== '' && (range.end === '' || range.end > last.end)) last.end = range.end;
-      last.count = Math.max(last.count, range.count);
-    }
+    if (last === undefined || !overlaps(last, range)) merged.push(range);
+    else merged.splice(-1, 1, { ...last, end: laterEnd(last.end, range.end), count: Math.max(last.count, range.count) });
   }
   return merged;
 }
 
 /** Returns the end of the range that contains only `key`. Empty means unbounded. */
 function keyAfter(key: string): string {
-  const next = nextKey(fromLatin1(key), LIMITS.keyBytesMax);
-  return next === undefined ? '' : toLatin1(next);
+  return toLatin1(nextKey(fromLatin1(key)) ?? ALL_KEYS.end);
 }
 
 /** Returns the greatest possible key of a gap. */

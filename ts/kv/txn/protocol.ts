@@ -18,6 +18,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import { decodeTxnPayloadHeader, emptyWriteSet, splitFetch } from '../../proto/txn.js';
 import { type LockPlan, lastKeyOf } from './lock-plan.js';
+import { isBeforeEnd } from '../../base/key-range.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those
@@ -300,7 +301,7 @@ export function advanceResolution(lock: TxnLock, current: OpenResolution, result
     if (writeSet === undefined) return { state: 'failed' };
     return { state: 'resolving', chunkIndex, writeSet, key: lock.firstKey };
   }
-  const shardEnd = toLatin1(result.bytes); // empty means unbounded
-  if (shardEnd !== '' && shardEnd <= lock.lastKey) return { ...current, key: shardEnd };
+  const shardEnd = toLatin1(result.bytes);
+  if (!isBeforeEnd(lock.lastKey, shardEnd)) return { ...current, key: shardEnd };
   return current.writeSet.count > 0 ? { state: 'deciding', chunkIndex: chunkIndex + 1 } : { state: 'resolved' };
 }

@@ -2,7 +2,7 @@
 // represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
 // prefix or the key itself. The cost of a lookup does not depend on the number of ranges.
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
-import type { Interval } from './range-index.js';
+import type { KeyRange } from '../../base/key-range.js';
 
 /** Longer prefixes are truncated. */
 const PREFIX_BYTES_MAX = 128;
@@ -13,11 +13,11 @@ export class PrefixFilter {
   /** The number of ranges for each prefix length, indexed by that length. */
   readonly #countByLength: number[] = [];
 
-  add(range: Interval): void {
+  add(range: KeyRange<string>): void {
     this.#adjustCounts(range, 1);
   }
 
-  delete(range: Interval): void {
+  delete(range: KeyRange<string>): void {
     this.#adjustCounts(range, -1);
   }
 
@@ -31,7 +31,7 @@ export class PrefixFilter {
     return false;
   }
 
-  #adjustCounts(range: Interval, delta: number): void {
+  #adjustCounts(range: KeyRange<string>, delta: number): void {
     const length = Math.min(commonPrefixLength(range), PREFIX_BYTES_MAX);
     let hash = HASH_SEED;
     for (let i = 0; i < length; i++) hash = extendHash(hash, range.first.charCodeAt(i));
@@ -48,7 +48,7 @@ export class PrefixFilter {
  * character per byte. The result is the length of their common prefix, plus one if `end` has just one more byte and
  * that byte is one higher than in `first`: all keys in [`ab`, `ac`) start with `ab`.
  */
-function commonPrefixLength({ first, end }: Interval): number {
+function commonPrefixLength({ first, end }: KeyRange<string>): number {
   let commonLength = 0;
   while (commonLength < first.length && first[commonLength] === end[commonLength]) commonLength++;
   const endIsSuccessor =

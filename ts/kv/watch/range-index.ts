@@ -1,18 +1,12 @@
 // Finds the ranges that contain a key. This is an interval tree (Cormen et al., §14.3), balanced as an AVL tree.
 // Clients choose the ranges, so the height must be logarithmic for every input, not only on average.
+import { type KeyRange, isBeforeEnd, laterEnd } from '../../base/key-range.js';
 
-/** A key range. Keys are Latin-1 strings, which sort in the same order as their bytes. */
-export interface Interval {
-  /** Inclusive. */
-  readonly first: string;
-  /** Exclusive. */
-  readonly end: string;
+
+export interface IndexedRange extends KeyRange<string> {
   /** Unique within the index. */
   readonly id: number;
 }
-
-/** The `end` of a range without an upper bound. It sorts after every Latin-1 string. */
-export const UNBOUNDED_END = '\u0100';
 
 interface TreeNode<T> {
   readonly item: T;
@@ -27,7 +21,7 @@ interface TreeNode<T> {
 type Tree<T> = TreeNode<T> | null;
 
 /** An index of n ranges. `add` and `delete` take O(log n), and `findContaining` takes O(log n) per range found. */
-export class RangeIndex<T extends Interval> {
+export class RangeIndex<T extends IndexedRange> {
   #root: Tree<T> = null;
 
   add(item: T): void {
@@ -44,26 +38,26 @@ export class RangeIndex<T extends Interval> {
   }
 }
 
-function collectContaining<T extends Interval>(tree: Tree<T>, key: string, found: T[]): void {
-  for (let current = tree; current !== null && key < current.maxEnd; current = current.right) {
+function collectContaining<T extends IndexedRange>(tree: Tree<T>, key: string, found: T[]): void {
+  for (let current = tree; current !== null && isBeforeEnd(key, current.maxEnd); current = current.right) {
     collectContaining(current.left, key, found);
     if (key < current.item.first) return;
-    if (key < current.item.end) found.push(current.item);
+    if (isBeforeEnd(key, current.item.end)) found.push(current.item);
   }
 }
 
-function isBefore(a: Interval, b: Interval): boolean {
+function isBefore(a: IndexedRange, b: IndexedRange): boolean {
   return a.first === b.first ? a.id < b.id : a.first < b.first;
 }
 
-function insert<T extends Interval>(tree: Tree<T>, item: T): TreeNode<T> {
+function insert<T extends IndexedRange>(tree: Tree<T>, item: T): TreeNode<T> {
   if (tree === null) return { item, height: 1, left: null, right: null, maxEnd: item.end };
   return isBefore(item, tree.item)
     ? balance(tree, insert(tree.left, item), tree.right)
     : balance(tree, tree.left, insert(tree.right, item));
 }
 
-function remove<T extends Interval>(tree: Tree<T>, item: T): Tree<T> {
+function remove<T extends IndexedRange>(tree: Tree<T>, item: T): Tree<T> {
   if (tree === null) return null;
   const { left, right } = tree;
   if (tree.item !== item)
@@ -76,12 +70,12 @@ function remove<T extends Interval>(tree: Tree<T>, item: T): Tree<T> {
   return balance(successor, left, remove(right, successor.item));
 }
 
-function heightOf(tree: Tree<Interval>): number {
+function heightOf(tree: Tree<IndexedRange>): number {
   return tree?.height ?? 0;
 }
 
 /** Joins `root` and two subtrees whose heights differ by at most two. Returns the new root, after any rotation. */
-function balance<T extends Interval>(root: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
+function balance<T extends IndexedRange>(root: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
   if (left !== null && left.height > heightOf(right) + 1) {
     const { left: outer, right: inner } = left;
     if (inner === null || inner.height <= heightOf(outer))
@@ -98,12 +92,12 @@ function balance<T extends Interval>(root: TreeNode<T>, left: Tree<T>, right: Tr
 }
 
 /** Sets the children of `treeNode` in place, updates its `height` and `maxEnd`, and returns it. */
-function withChildren<T extends Interval>(treeNode: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
+function withChildren<T extends IndexedRange>(treeNode: TreeNode<T>, left: Tree<T>, right: Tree<T>): TreeNode<T> {
   treeNode.left = left;
   treeNode.right = right;
   treeNode.height = 1 + Math.max(heightOf(left), heightOf(right));
   treeNode.maxEnd = treeNode.item.end;
-  if (left !== null && left.maxEnd > treeNode.maxEnd) treeNode.maxEnd = left.maxEnd;
-  if (right !== null && right.maxEnd > treeNode.maxEnd) treeNode.maxEnd = right.maxEnd;
+  if (left !== null) treeNode.maxEnd = laterEnd(treeNode.maxEnd, left.maxEnd);
+  if (right !== null) treeNode.maxEnd = laterEnd(treeNode.maxEnd, right.maxEnd);
   return treeNode;
 }

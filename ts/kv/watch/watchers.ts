@@ -1,12 +1,12 @@
-import { toLatin1 } from '../../base/bytes.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
-import { type Interval, RangeIndex, UNBOUNDED_END } from './range-index.js';
+import { type IndexedRange, RangeIndex } from './range-index.js';
+import { toLatin1Range } from '../../base/key-range.js';
 
 /** A watch request that waits for a change in its key range. */
-export interface Watcher extends Interval {
+export interface Watcher extends IndexedRange {
   readonly request: ChangeRequest;
   readonly pending: PendingRequest;
   cohort: Cohort;
@@ -59,9 +59,7 @@ export class WatcherSet {
   add(request: ChangeRequest, pending: PendingRequest): Watcher {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
-    // Latin-1 strings sort like their bytes. An empty `end` means that the range has no upper bound.
-    const [first, end] = [toLatin1(request.first), toLatin1(request.end) || UNBOUNDED_END];
-    const watcher = { first, end, id: ++this.#lastId, request, pending, cohort };
+    const watcher = { ...toLatin1Range(request), id: ++this.#lastId, request, pending, cohort };
     this.#cohorts.set(position, cohort);
     cohort.members.add(watcher);
     this.#index.add(watcher);

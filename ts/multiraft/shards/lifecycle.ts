@@ -16,6 +16,7 @@ import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
+import { contains } from '../../base/key-range.js';
 
 export interface ReplicaLifecycleOptions {
   readonly nodeId: number;
@@ -453,10 +454,7 @@ export class ReplicaLifecycle {
         const mayBeRelated =
           otherGroup < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
         if (mayBeRelated) return true;
-      } else if (!range.system && Buffer.compare(range.start, start) <= 0) {
-        // An empty end key means that the range is unbounded.
-        if (range.end.length === 0 || Buffer.compare(start, range.end) < 0) return true;
-      }
+      } else if (!range.system && contains({ first: range.start, end: range.end }, start)) return true;
     }
     return false;
   }

@@ -1,8 +1,8 @@
 // DELETE /v1/range: deletes the keys in a range.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { KeyValue } from '../../client/key-value.js';
-import { BOUNDS, type RangeOptions, resolveRange } from '../../client/range.js';
+import type { KeyValue, RangeOptions } from '../../client/key-value.js';
+import { BOUNDS, resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { rangeDeletionEvent } from '../../kv/events/event.js';
 import { type Exchange, rejectConditionHeaders, requestTimeoutMs } from './exchange.js';
@@ -26,11 +26,11 @@ export async function deleteRange(exchange: Exchange, kv: KeyValue): Promise<Htt
   });
   const { revision, count } = await deletion.catch((error: unknown) => {
     exchange.caller.chargeWorkToQuota(KEY_WORK * possiblyDeletedCount(error, limit));
-    if (possiblyDeletedCount(error) > 0) exchange.caller.recordEvent(rangeDeletionEvent(first, end, undefined));
+    if (possiblyDeletedCount(error) > 0) exchange.caller.recordEvent(rangeDeletionEvent({ first, end }, undefined));
     throw error;
   });
   exchange.caller.chargeWorkToQuota(KEY_WORK * count);
-  if (count > 0) exchange.caller.recordEvent(rangeDeletionEvent(first, end, count));
+  if (count > 0) exchange.caller.recordEvent(rangeDeletionEvent({ first, end }, count));
   return jsonResponse(200, { revision, count });
 }
 

@@ -3,6 +3,7 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import { parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
+import type { RangeOptions } from '../../client/key-value.js';
 
 export const DATABASE_COUNT = 16;
 /** Database 0 does not list or flush the keys with this prefix. */
@@ -10,11 +11,6 @@ const RESERVED_PREFIX = '__redis_db:';
 /** The first key after all keys with `RESERVED_PREFIX`. */
 const RESERVED_END = '__redis_db;';
 const SELECT = fromLatin1('select');
-
-export interface KeyBounds {
-  readonly gte?: string;
-  readonly lt?: string;
-}
 
 export const databasePrefix = (database: number): string => (database === 0 ? '' : `${RESERVED_PREFIX}${database}:`);
 
@@ -38,7 +34,7 @@ export function splitStoredKey(stored: string): [database: number, key: string] 
 }
 
 /** Returns the ranges that hold the stored keys of a database, in key order. */
-export function databaseRanges(database: number): KeyBounds[] {
+export function databaseRanges(database: number): RangeOptions<string>[] {
   if (database === 0) return [{ lt: RESERVED_PREFIX }, { gte: RESERVED_END }];
   return [{ gte: databasePrefix(database), lt: `${RESERVED_PREFIX}${database};` }];
 }

@@ -4,11 +4,11 @@ import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
-import { EMPTY_RANGE, resolveRange } from '../../client/range.js';
+import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
 import type { Command, Commands } from './command.js';
-import { databasePrefix, databaseRanges, type KeyBounds, storedKey } from './databases.js';
+import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
 import { LruCache } from './lru-cache.js';
@@ -28,6 +28,8 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
+import { EMPTY_RANGE } from '../../base/key-range.js';
+import type { RangeOptions } from '../../client/key-value.js';
 
 const PAGE_BYTES = 32 * KiB;
 const CURSOR_CACHE_BYTES_MAX = 8 * MiB;
@@ -147,7 +149,7 @@ async function dbSize(store: RedisStore, session: Session): Promise<Reply> {
   return integer(count);
 }
 
-async function flush(store: RedisStore, args: Args, ranges: KeyBounds[]): Promise<Reply> {
+async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;

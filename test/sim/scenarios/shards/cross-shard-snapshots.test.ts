@@ -222,8 +222,7 @@ test('a cross-shard snapshot step sent by a client is rejected', async () => {
   await using harness = await openThreeShards(1916);
   const group = await nthShardId(harness, 1);
   const frame = encodeCrossShardSnapshotRequest(
-    // The keys are in hex, so this is the range below '2'.
-    { type: 'pin', id: 7, groups: [group], shards: [{ group, node: 1, first: '', end: '32' }] },
+    { type: 'pin', id: 7, groups: [group], shards: [{ group, node: 1, first: '', end: '2' }] },
     group,
   );
   for (const node of [1, 2])
