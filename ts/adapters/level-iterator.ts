@@ -1,8 +1,8 @@
 import { AbstractIterator } from 'abstract-level';
 import { compareBytes } from '../base/bytes.js';
-import type { Entry, KeyValue, ScanOptions, Snapshot, RangeOptions } from '../client/key-value.js';
-import { resolveRange } from '../client/range.js';
 import { contains, EMPTY_RANGE, type KeyRange } from '../base/key-range.js';
+import type { Entry, KeyValue, RangeOptions, ScanOptions, Snapshot } from '../client/key-value.js';
+import { resolveRange } from '../client/range.js';
 
 /** The range options that abstract-level passes to an implementation. */
 export interface LevelRange extends Partial<Record<'gt' | 'gte' | 'lt' | 'lte', Uint8Array>> {

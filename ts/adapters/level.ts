@@ -7,6 +7,7 @@
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import { contains, type KeyRange, overlaps } from '../base/key-range.js';
 import { PendingCalls } from '../base/pending-calls.js';
 import { assertNoCollection } from '../client/entry.js';
 import type { KeyValue } from '../client/key-value.js';
@@ -21,7 +22,6 @@ import {
   toScanOptions,
 } from './level-iterator.js';
 import { LazyStore, type Source } from './source.js';
-import { contains, overlaps, type KeyRange } from '../base/key-range.js';
 
 export type { Source } from './source.js';
 

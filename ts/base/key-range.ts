@@ -1,5 +1,5 @@
 // Half-open key ranges, and all operations on them. `RangeOptions` in ts/client is how an application specifies one.
-import { compareBytes, fromLatin1, nextKey, toLatin1, prefixEnd } from './bytes.js';
+import { compareBytes, fromLatin1, nextKey, prefixEnd, toLatin1 } from './bytes.js';
 import { formatKey } from './format-key.js';
 import { partitionPoint } from './search.js';
 

@@ -4,13 +4,13 @@ import { inspect } from 'node:util';
 import { assertBytes, type Bytes, byteLength, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { formatKey } from '../base/format-key.js';
+import { intersect, type KeyRange } from '../base/key-range.js';
 import { LIMITS } from '../base/limits.js';
 import { BYTES_CODEC, JSON_CODEC, UTF8_CODEC } from './codecs.js';
 import { createEntry } from './entry.js';
 import type { Codec, Entry, RangeOptions } from './key-value.js';
 import { BOUNDS, resolveRange } from './range.js';
 import { keyEmpty, keyTooLarge } from './size-errors.js';
-import { intersect, type KeyRange } from '../base/key-range.js';
 
 /** Bytes that the application cannot modify, so that a pending call may keep them and a result may contain them. */
 export type RetainedBytes = string | OwnedBytes;

@@ -1,10 +1,10 @@
 // Converts the range options of the API to key ranges.
 import { assertBytes, type Bytes, copyBytes, nextKey } from '../base/bytes.js';
+import { ALL_KEYS, EMPTY_RANGE, intersect, type KeyRange, prefixRange, rangeAfterKey } from '../base/key-range.js';
 import { LIMITS } from '../base/limits.js';
 import type { RangeOptions } from './key-value.js';
 import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './size-errors.js';
-import { type KeyRange, ALL_KEYS, EMPTY_RANGE, intersect, prefixRange, rangeAfterKey } from '../base/key-range.js';
 
 export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
 const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
@@ -46,7 +46,7 @@ export function prefixOrAllKeys<P extends Bytes>(prefix: P): { prefix: P } | { g
  * @throws TypeError or ERAFT_KEY_TOO_LARGE for an invalid bound.
  */
 export function resolveRange(options: RangeOptions): KeyRange {
-    let range = ALL_KEYS;
+  let range = ALL_KEYS;
   for (const name of BOUNDS) {
     const bound = options[name];
     if (bound !== undefined) range = intersect(range, rangeOfBound(name, parseBound(bound, name)));

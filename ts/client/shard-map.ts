@@ -8,6 +8,7 @@ import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
+import { ALL_KEYS, EMPTY_RANGE, type KeyRange, rangeAfterShard } from '../base/key-range.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
 import {
   decodeShardMap,
@@ -21,7 +22,6 @@ import {
 import { abortError, Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
 import { readTimeoutError } from './reads/call.js';
-import { EMPTY_RANGE, type KeyRange, rangeAfterShard, ALL_KEYS } from '../base/key-range.js';
 
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
 export interface Shard extends KeyRange {

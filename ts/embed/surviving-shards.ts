@@ -2,12 +2,21 @@
 // missing or outdated there. The meta group stores cluster metadata, and also all user keys until the first split.
 
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
+import {
+  ALL_KEYS,
+  compareByFirstKey,
+  EMPTY_RANGE,
+  formatRange,
+  hasKeys,
+  intersect,
+  type KeyRange,
+  rangeAfterShard,
+} from '../base/key-range.js';
 import { replicaOnNode } from '../multiraft/shards/shard-members.js';
 import { META_GROUP } from '../proto/frame.js';
 import { isDiverged } from '../proto/group-conf.js';
-import { type Storage, clientKeysOf } from '../storage/index.js';
+import { clientKeysOf, type Storage } from '../storage/index.js';
 import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
-import { type KeyRange, ALL_KEYS, EMPTY_RANGE, hasKeys, intersect, rangeAfterShard, compareByFirstKey, formatRange } from '../base/key-range.js';
 
 /** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
 export interface SurvivingShard {
@@ -48,9 +57,7 @@ interface LocalShard {
 }
 
 export function findSurvivingShards(storage: Storage): SurvivingData {
-  const localShards = listLocalShards(storage).sort(
-    (a, b) => compareByFirstKey(a.keyRange, b.keyRange) || a.id - b.id,
-  );
+  const localShards = listLocalShards(storage).sort((a, b) => compareByFirstKey(a.keyRange, b.keyRange) || a.id - b.id);
   const nodeId = storage.identity.nodeId;
   // `replicaOnNode` returns 0 if the shard's Raft configuration has no member on this node.
   const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
@@ -86,7 +93,8 @@ function listLocalShards(storage: Storage): LocalShard[] {
     const applied = storage.stateMachine.keyRange(id);
     const appliedRange = applied === null && id === META_GROUP ? ALL_KEYS : clientKeysOf(applied);
     // If a snapshot awaits installation, its key range is newer than the state machine's.
-    const keyRange = log.pendingSnapshotId !== '' && latestSnapshot !== null ? clientKeysOf(latestSnapshot) : appliedRange;
+    const keyRange =
+      log.pendingSnapshotId !== '' && latestSnapshot !== null ? clientKeysOf(latestSnapshot) : appliedRange;
     if (keyRange !== undefined) localShards.push({ id, keyRange, log });
   }
   return localShards;
@@ -103,4 +111,3 @@ function findGaps(localShards: readonly LocalShard[]): KeyRange[] {
   }
   return [...gaps, rest].filter(hasKeys);
 }
-

@@ -6,6 +6,7 @@ import { COMMAND, decodeBatchSummary, encodeSingleCommand } from '../proto/comma
 import { encodeFrame, FRAME } from '../proto/frame.js';
 import type { StateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
+import { mayHaveDowntimePending } from './reads/local-reads.js';
 
 /**
  * While any key has a TTL, the leader appends an entry at least this often. This bounds the log time that is lost when
@@ -150,8 +151,8 @@ export class KeyExpiry {
    * downtime, its state includes keys that have expired, so even stale reads wait.
    */
   get isDowntimePending(): boolean {
-    const { role, latestConf, isEstablishedLeader, groupId } = this.#replica;
-    if (isEstablishedLeader || role === 'follower' || latestConf.allVoters.length > 1) return false;
+    const { role, groupId } = this.#replica;
+    if (role === 'follower' || !mayHaveDowntimePending(this.#replica)) return false;
     return this.#deps.stateMachine.nextExpiry(groupId) !== NEVER;
   }
 

@@ -1,8 +1,9 @@
 // A revision probe is a minimal scan that is sent only to learn a shard's current revision, the counter that grows with
 // each of its commands.
+
+import type { KeyRange } from '../base/key-range.js';
 import { FRAME, writeFrameHeader } from '../proto/frame.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
-import type { KeyRange } from '../base/key-range.js';
 
 const MINIMAL_SCAN = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, snapshot: SNAPSHOT.none };
 

@@ -1,9 +1,9 @@
+import { partitionPoint } from '../base/search.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { DescriptorDigest } from './digest.js';
 import { mergeDescriptors } from './merge-descriptors.js';
-import { partitionPoint } from '../base/search.js';
 
 /**
  * The group id of the first shard. The meta group (group 1) holds cluster metadata, and also all user keys until the

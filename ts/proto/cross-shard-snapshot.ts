@@ -3,6 +3,7 @@
 //
 // Requests and replies are JSON. Keys are Latin-1 strings.
 import { EraftError } from '../base/errors.js';
+import type { KeyRange } from '../base/key-range.js';
 import { LIMITS } from '../base/limits.js';
 import { FRAME, META_GROUP } from './frame.js';
 import { decodeJson, encodeJson } from './json-frames.js';
@@ -16,7 +17,6 @@ import {
   type Validator,
 } from './json-validators.js';
 import { malformed } from './table-reader.js';
-import type { KeyRange } from '../base/key-range.js';
 
 /** A shard's key range at the time of the snapshot, and the node that has pinned its data. */
 export interface PinnedShard extends KeyRange<string> {

@@ -6,11 +6,11 @@
 // decoded here. Keys and lock names are latin1 strings, which compare in the same order as their bytes.
 
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
+import { hasKeys, type KeyRange } from '../base/key-range.js';
 import { KeyedMap } from '../base/keyed-hash.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { COMMAND, COMMAND_FLAG, countRangeConditions, decodeCommands } from './command-batch.js';
 import { malformed } from './table-reader.js';
-import { type KeyRange, hasKeys } from '../base/key-range.js';
 
 const LOCK_ID_BYTES = 16;
 const COUNT_OFFSET = 24;

@@ -1,5 +1,5 @@
-import type { EngineDescriptor, EngineTxnLock } from './native.js';
 import type { KeyRange } from '../base/key-range.js';
+import type { EngineDescriptor, EngineTxnLock } from './native.js';
 
 /**
  * The size of the header of a result record, which holds the command results of one log entry (see `takeResults`):

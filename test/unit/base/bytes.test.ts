@@ -12,10 +12,10 @@ import {
   nextKey,
   prefixEnd,
 } from '../../../ts/base/bytes.js';
+import { LIMITS } from '../../../ts/base/limits.js';
 import { fc } from '../../support/fast-check.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors } from '../../support/messages.js';
-import { LIMITS } from '../../../ts/base/limits.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

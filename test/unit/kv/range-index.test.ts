@@ -1,9 +1,9 @@
 // Unit tests of `RangeIndex`, the interval tree of a shard's watches.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { contains } from '../../../ts/base/key-range.js';
 import { type IndexedRange, RangeIndex } from '../../../ts/kv/watch/range-index.js';
 import { fc } from '../../support/fast-check.js';
-import { contains } from '../../../ts/base/key-range.js';
 
 function findIds(index: RangeIndex<IndexedRange>, key: string): number[] {
   const found: IndexedRange[] = [];

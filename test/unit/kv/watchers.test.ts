@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
+import { contains } from '../../../ts/base/key-range.js';
 import { PendingRequest } from '../../../ts/kv/pending-request.js';
 import { PrefixFilter } from '../../../ts/kv/watch/prefix-filter.js';
 import { WatcherSet } from '../../../ts/kv/watch/watchers.js';
@@ -12,7 +13,6 @@ import { CHANGE } from '../../../ts/proto/change-frames.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { fc } from '../../support/fast-check.js';
 import { REJECTOR } from '../../support/rejector.js';
-import { contains } from '../../../ts/base/key-range.js';
 
 const CHANGE_COUNT = 12;
 /** The fields that all watch requests share. `kinds` is a bit set, so they watch only puts. */

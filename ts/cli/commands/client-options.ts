@@ -6,7 +6,7 @@ import { type Command, InvalidArgumentError } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
-import type { ScanOptions, RangeOptions } from '../../client/key-value.js';
+import type { RangeOptions, ScanOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
 import { invalidValue, UsageError } from '../exit.js';

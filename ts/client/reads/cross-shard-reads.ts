@@ -7,6 +7,7 @@
 // transaction locks, so a call takes a bounded number of round trips.
 import { type Bytes, copyBytes, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
@@ -22,7 +23,6 @@ import { batchTooLarge } from '../size-errors.js';
 import { isRetryableRead, ReadCall } from './call.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { type ReadBacklog, type ReadParams, type ReadPipeline, responseTooLarge } from './pipeline.js';
-import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 
 /** The first round needs only versions, and may be stale. */
 const FIRST_ROUND_PARAMS: ReadParams = {

@@ -2,12 +2,23 @@
 // calls. The connected node creates the snapshot and keeps it for this connection.
 
 import { type Bytes, copyBytes } from '../../base/bytes.js';
-import { type CrossShardSnapshot, decodeCrossShardSnapshot, encodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
+import {
+  compareByFirstKey,
+  findRange,
+  fromLatin1Range,
+  isBeforeEnd,
+  type KeyRange,
+  toLatin1Range,
+} from '../../base/key-range.js';
+import {
+  type CrossShardSnapshot,
+  decodeCrossShardSnapshot,
+  encodeCrossShardSnapshotRequest,
+} from '../../proto/cross-shard-snapshot.js';
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import type { Channel } from '../channel.js';
 import type { Shard } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
-import { type KeyRange, isBeforeEnd, compareByFirstKey, findRange, toLatin1Range, fromLatin1Range } from '../../base/key-range.js';
 
 export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */

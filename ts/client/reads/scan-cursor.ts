@@ -8,8 +8,8 @@
 // harmless, because a cursor can only narrow the range of a scan.
 import { createHash } from 'node:crypto';
 import { type Bytes, byteLength } from '../../base/bytes.js';
-import { LIMITS } from '../../base/limits.js';
 import { contains, type KeyRange, rangeAfterKey } from '../../base/key-range.js';
+import { LIMITS } from '../../base/limits.js';
 
 const CHECKSUM_BYTES = 6;
 const CURSOR_LENGTH_MAX = 2 * LIMITS.keyBytesMax;

@@ -4,6 +4,7 @@
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterKey, rangeAfterShard } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
 import { type TraceSource, traced } from '../../base/tracing.js';
 import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
@@ -31,7 +32,6 @@ import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
 import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 import { encodeScanCursor, rangeAfterCursor } from './scan-cursor.js';
-import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterKey, rangeAfterShard } from '../../base/key-range.js';
 
 /** The number of entries that `Scan.page` returns if the scan has no limit. */
 const PAGE_LIMIT_DEFAULT = 100;

@@ -2,6 +2,7 @@
 // are stored keys (entry-codec.ts).
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { intersect, type KeyRange } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import type { RetainedBytes } from '../entry-codec.js';
 import type { Command } from '../options.js';
@@ -9,7 +10,6 @@ import { resolveRange } from '../range.js';
 import type { RequestOptions, StoredEntries, TransactionBackend } from './backend.js';
 import { ReadSet } from './read-set.js';
 import { applyWrites, type KeyWrites, NO_WRITES, needsStoredEntry, type StoredEntry, WriteSet } from './write-set.js';
-import { intersect, type KeyRange } from '../../base/key-range.js';
 
 /** Up to this size of values, `validate` reads the keys again. Above it, checking them in a log entry is cheaper. */
 const REREAD_BYTES_MAX = 1 * MiB;

@@ -8,13 +8,13 @@
 // Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
 import { type Bytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE, type KeyRange } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import { type Command, createCommand } from '../options.js';
 import { countCommand } from '../writes/transact-commands.js';
-import { EMPTY_RANGE, type KeyRange } from '../../base/key-range.js';
 
 /** The part of a scan that the callback has consumed, and the number of stored keys in it. */
 export interface ScannedRange {

@@ -2,13 +2,13 @@
 import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
+import { contains, type KeyRange } from '../../base/key-range.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
 import { keyId } from './read-set.js';
-import { contains, type KeyRange } from '../../base/key-range.js';
 
 export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
 

@@ -8,10 +8,10 @@
 // cluster ~ end ~ group . position . first . nextUnsentKey ~ …
 // ```
 import { compareBytes, equalBytes } from '../../base/bytes.js';
+import { isBeforeEnd, type KeyRange } from '../../base/key-range.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { ChangeLogPosition } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
-import { type KeyRange, isBeforeEnd } from '../../base/key-range.js';
 
 /**
  * The part of a watch that lies in one shard: the key range `[first, end)`, the shard's Raft `group`, and the

@@ -13,6 +13,7 @@
 
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterShard } from '../../base/key-range.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE, type ChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND } from '../../proto/command-batch.js';
@@ -20,7 +21,6 @@ import { createCommand } from '../options.js';
 import type { ClientShardMap } from '../shard-map.js';
 import { type ChangeLogClient, type ChangePage, isTransientError, type RawChange } from './change-log.js';
 import { firstKeyOf, type ShardCursor, splitShardCursor } from './cursor.js';
-import { EMPTY_RANGE, type KeyRange, rangeAfterShard, intersect } from '../../base/key-range.js';
 
 /** How long a request waits for a change. Jitter makes it up to twice as long. */
 const POLL_TIMEOUT_MS = 10_000;

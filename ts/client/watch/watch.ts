@@ -1,6 +1,7 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation. poller.ts fetches the changes, starting from one cursor per shard (cursor.ts).
 import type { Clock } from '../../base/clock.js';
+import type { KeyRange } from '../../base/key-range.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError, type ClientLifecycle } from '../call.js';
@@ -12,7 +13,6 @@ import { BOUNDS, resolveRange } from '../range.js';
 import { isHistoryLost, isTransientError, type RawChange } from './change-log.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
 import type { ChangePoller } from './poller.js';
-import type { KeyRange } from '../../base/key-range.js';
 
 /** A bit mask of the kinds of change that a watch reports. */
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);

@@ -17,8 +17,9 @@
 // Assumes: a barrier shrinks or ends only when `release` routes all waiting writes again, in call order. No new
 //          write is routed while the queue `isOutdated`.
 // Tested:  test/unit/client/large-deletions.test.ts, test/unit/client/shards-random.test.ts
-import { type Bytes } from '../../base/bytes.js';
+import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE, hasKeys, type KeyRange, overlaps, RangeSet } from '../../base/key-range.js';
 import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 import { COMMAND, COMMAND_FLAG, isRangeKind } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
@@ -28,7 +29,6 @@ import type { QueueProgress } from '../queue-progress.js';
 import type { ClientShardMap, Shard } from '../shard-map.js';
 import { type UnbatchedWrite, type WriteBacklog, WriteQueue } from './batch-queue.js';
 import type { WriteCall, WriteLocation } from './call.js';
-import { EMPTY_RANGE, overlaps, type KeyRange, RangeSet, hasKeys } from '../../base/key-range.js';
 
 /** Identifies the pipeline for a write. */
 export interface Route {

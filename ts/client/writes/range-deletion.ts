@@ -5,12 +5,12 @@
 // the following steps delete `STEP_KEYS` keys each, in key order, until one finds fewer.
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
+import { EMPTY_RANGE, intersect, type KeyRange, rangeAfterShard } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { COMMAND_STATUS } from '../../proto/result-batch.js';
 import type { Command } from '../options.js';
 import type { Shard } from '../shard-map.js';
-import { EMPTY_RANGE, type KeyRange, rangeAfterShard, intersect } from '../../base/key-range.js';
 
 /** The keys of one step of a large deletion. Even with the longest keys, a shard never refuses this many. */
 const STEP_KEYS = 10_000;

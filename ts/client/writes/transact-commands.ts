@@ -1,4 +1,6 @@
 // Validates the conditions and operations of `transact`, and converts them to commands.
+
+import type { KeyRange } from '../../base/key-range.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { type EntryCodec, RAW_ENTRIES } from '../entry-codec.js';
 import type { Condition, KeyCondition, Operation } from '../key-value.js';
@@ -12,7 +14,6 @@ import {
   validateTtl,
 } from '../options.js';
 import { BOUNDS } from '../range.js';
-import type { KeyRange } from '../../base/key-range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
 const OPERATION_FIELDS = [

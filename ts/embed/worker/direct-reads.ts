@@ -8,11 +8,11 @@
 //          while this thread receives no messages. The state machine reports a miss for a key that a split has moved.
 // Tested:  test/integration/embed/worker.test.ts
 import type { Bytes } from '../../base/bytes.js';
+import { partitionPoint } from '../../base/search.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import { type CachedValue, ValueLookup } from '../../kv/reads/value-lookup.js';
 import { attachStorage, type Storage } from '../../storage/index.js';
 import { SLOT } from './protocol.js';
-import { partitionPoint } from '../../base/search.js';
 
 export class DirectReads {
   readonly #slots: Int32Array;
@@ -71,7 +71,6 @@ export class DirectReads {
     return group === undefined ? null : reader.read(group, /* needsLease */ isLinearizable);
   }
 }
-
 
 function indexOfShard(starts: readonly string[], key: string): number {
   return partitionPoint(starts, (start) => start <= key) - 1;

@@ -10,12 +10,12 @@
 // data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
 import type { AuditAction, AuditActor, AuditLog } from './audit.js';
 import { type FairShare, type Quota, WORK_PER_REQUEST } from './quota.js';
-import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `ipc` is another local process

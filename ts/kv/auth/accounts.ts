@@ -12,12 +12,19 @@
 import { equalBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { covers, hasKeys, type KeyRange, prefixRange } from '../../base/key-range.js';
 import { aclScopeOf, encodeLists } from '../../proto/redis-request.js';
 import { hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
-import { type AccessPolicy, ANONYMOUS_USER, type Identity, type Permission, SingleKeyRange, UNRESTRICTED } from './access-control.js';
+import {
+  type AccessPolicy,
+  ANONYMOUS_USER,
+  type Identity,
+  type Permission,
+  SingleKeyRange,
+  UNRESTRICTED,
+} from './access-control.js';
 import { FairShare, Quota } from './quota.js';
 import { ROOT, type StoredUser, toTokenInfo } from './user-table.js';
-import { type KeyRange, hasKeys, covers, prefixRange } from '../../base/key-range.js';
 
 /** A user's identity. The object is replaced when the user's rights change. */
 interface Account extends Identity {
@@ -172,7 +179,7 @@ function createAccount(name: string, rights: Rights, clock: Clock): Account {
 /** Returns whether every key of the range starts with `prefix`. */
 function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
   if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
-    const hasEqualBounds = !hasKeys(keys) && equalBytes(keys.first, keys.end);
+  const hasEqualBounds = !hasKeys(keys) && equalBytes(keys.first, keys.end);
   return hasEqualBounds || (startsWith(keys.first, prefix) && covers(prefixRange(prefix), keys));
 }
 

@@ -1,6 +1,7 @@
 // Computes the permissions that a client's request frame requires. A frame may hold a batch of commands, and is
 // authorized or rejected as a whole.
 import { compareBytes, equalBytes } from '../../base/bytes.js';
+import { ALL_KEYS, fromLatin1Range, singleKeyRange } from '../../base/key-range.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand, decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { decodeCrossShardSnapshotRequest } from '../../proto/cross-shard-snapshot.js';
@@ -12,7 +13,6 @@ import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
 import { ADMIN, asStaleReads, keyPermission, OBSERVE, type Permission, SingleKeyRange } from './access-control.js';
-import { ALL_KEYS, singleKeyRange, fromLatin1Range } from '../../base/key-range.js';
 
 const commandKindSet = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> =>
   new Set(names.map((name) => COMMAND[name]));
@@ -64,7 +64,8 @@ export function framePermissions(frame: Uint8Array): readonly Permission[] {
     }
     case FRAME.crossShardSnapshot: {
       const request = decodeCrossShardSnapshotRequest(body);
-      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: fromLatin1Range(range) }));
+      if (request.type === 'open')
+        return request.ranges.map((range) => ({ right: 'read', keys: fromLatin1Range(range) }));
       return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
@@ -116,7 +117,6 @@ function watchPermissions({ first, end, nextUnsentKey, kinds: changeKindMask }: 
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A client that waits for a lock watches a single key, the secret id of its own lock request, so it needs no
   // permission.
-  const isOwnLockGrant =
-    changeKindMask === 1 << CHANGE.lockAvailable && equalBytes(end, singleKeyRange(first).end);
+  const isOwnLockGrant = changeKindMask === 1 << CHANGE.lockAvailable && equalBytes(end, singleKeyRange(first).end);
   return isOwnLockGrant ? [] : [range];
 }

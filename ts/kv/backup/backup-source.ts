@@ -1,5 +1,6 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { ALL_KEYS } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { encodeFullContent } from '../../proto/backup-content.js';
@@ -15,7 +16,6 @@ import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
 import { type ByteStream, type Capture, createCapture, type PinnedGroups, readPositions } from './capture.js';
 import { ChangeLogs } from './change-logs.js';
 import type { SnapshotHandler } from './snapshot-handler.js';
-import { ALL_KEYS } from '../../base/key-range.js';
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;

@@ -1,15 +1,16 @@
 // Runs the steps of cross-shard snapshots on the shards that this node leads: turns steps, applied entries and timeouts
 // into events for the state machine in participant-state.ts, and performs its effects.
 
-import { toLatin1, fromLatin1 } from '../../base/bytes.js';
+import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { type KeyRange, prefixRange, singleKeyRange, toLatin1Range } from '../../base/key-range.js';
 import type { LocalReplicas, ReplicaHandle } from '../../multiraft/replica-handle.js';
-import { type PinnedShard, type ShardLock, type SnapshotStep, type StepReply } from '../../proto/cross-shard-snapshot.js';
+import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../proto/cross-shard-snapshot.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
-import { type StateMachine, type TransactionLockInfo, clientKeysOf } from '../../storage/index.js';
+import { clientKeysOf, type StateMachine, type TransactionLockInfo } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import {
   type ParticipantEffect,
@@ -17,7 +18,6 @@ import {
   type ParticipantState,
   transition,
 } from './participant-state.js';
-import { type KeyRange, singleKeyRange, prefixRange, toLatin1Range } from '../../base/key-range.js';
 
 /** A snapshot that is not validated this long after its pin step is dropped, because its coordinator may have failed. */
 export const BARRIER_TIMEOUT_MS = 1_500;

@@ -1,8 +1,16 @@
 // Decides which groups take part in a cross-shard snapshot, a point-in-time view of several shards.
 import { EraftError } from '../../base/errors.js';
-import { type PinnedShard, type ShardLock, type StepReply } from '../../proto/cross-shard-snapshot.js';
+import {
+  compareByFirstKey,
+  findRange,
+  fromLatin1Range,
+  isBeforeEnd,
+  type KeyRange,
+  laterEnd,
+  overlapsAny,
+} from '../../base/key-range.js';
+import type { PinnedShard, ShardLock, StepReply } from '../../proto/cross-shard-snapshot.js';
 import { type ShardMap, shardIndexOf } from '../../proto/shard-map.js';
-import { type KeyRange, isBeforeEnd, laterEnd, compareByFirstKey, findRange, overlapsAny, fromLatin1Range } from '../../base/key-range.js';
 
 /** The keys that a snapshot must cover. */
 export interface SnapshotScope {

@@ -1,6 +1,7 @@
 // Creates the events that requests cause: range deletions, FLUSHDB and FLUSHALL, and administrative actions.
+
+import { formatRange, type KeyRange } from '../../base/key-range.js';
 import type { EventType, StoredEvent } from '../../proto/events.js';
-import { type KeyRange, formatRange } from '../../base/key-range.js';
 
 /** Every observer of the cluster can read `message`, so keys and user names belong in `detail` and `user`. */
 export interface NewEvent extends Omit<StoredEvent, 'timeMs' | 'count'> {

@@ -1,6 +1,7 @@
 // Records the events that request frames cause. This happens on the node that receives a request from its client,
 // because only that node knows the user.
 import { EraftError } from '../../base/errors.js';
+import type { KeyRange } from '../../base/key-range.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -12,7 +13,6 @@ import { readResponse } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import { auditEvent, type RecordEvent, rangeDeletionEvent } from './event.js';
-import type { KeyRange } from '../../base/key-range.js';
 
 const OBSERVED_COMMANDS = [COMMAND.deleteRange, COMMAND.events];
 /** The bounds of a deleted range are truncated to this length, which is more than an event displays. */

@@ -4,6 +4,7 @@
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { type KeyRange, toLatin1Range } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { COMMAND, decodeBatchSummary, decodeCommands, isRangeKind } from '../../proto/command-batch.js';
@@ -16,7 +17,6 @@ import { copySlice } from '../../proto/table-reader.js';
 import type { PendingRequest, RequestBudget, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
 import { type LockPriority, type LockQueue, LockRequest } from './lock-queue.js';
-import { type KeyRange, toLatin1Range } from '../../base/key-range.js';
 
 /**
  * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck

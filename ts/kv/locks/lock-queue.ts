@@ -18,9 +18,9 @@
 // Tested:  test/sim/scenarios/shards/lock-contention.test.ts
 
 import { toLatin1 } from '../../base/bytes.js';
-import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
+import { isBeforeEnd, type KeyRange } from '../../base/key-range.js';
 import { partitionPoint } from '../../base/search.js';
-import { type KeyRange, isBeforeEnd } from '../../base/key-range.js';
+import { LOCK_PRIORITY_BYTES } from '../../proto/txn.js';
 
 /**
  * The age of a request, as a Latin-1 string that is smaller for an older one: `| Unix ms u48 | group u32 | counter u32

@@ -5,7 +5,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Shard } from '../shard.js';
 import type { Counters } from '../status/metrics.js';
-import { checkLocalReadsAllowed } from './read-executor.js';
+import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
 
 interface CachedReadsDeps {
@@ -57,8 +57,7 @@ export class CachedReads {
 
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {
     const shard = this.#reader.setKey(key) ? this.#shardOfKey() : undefined;
-    if (shard === undefined || shard.replica.isDiverged) return null;
-    if (!isLinearizable && shard.expiry.isDowntimePending) return null;
+    if (shard === undefined || !isReadableSynchronously(shard.replica)) return null;
     return this.#reader.read(shard.replica.groupId, /* needsLease */ isLinearizable && !canSkipReadIndex(shard));
   }
 
@@ -86,8 +85,7 @@ function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
     // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
-    replica.latestConf.allVoters.length === 1 &&
-    replica.latestConf.isVoter(replica.replicaId) &&
+    isSoleVoter(replica) &&
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.
     replica.appliedIndex >= (replica.conf.members.size === 1 ? replica.confIndex : replica.commitIndex) &&
     // If a key's TTL has run out but its deletion is not applied yet, the read must wait.

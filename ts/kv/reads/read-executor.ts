@@ -9,6 +9,7 @@ import { setRemainingTtls } from '../../proto/remaining-ttls.js';
 import { BATCH_HEADER_BYTES, type StateMachine } from '../../storage/index.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
+import { checkLocalReadsAllowed } from './local-reads.js';
 import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
 import { type PendingScan, paddedReadBytes, ReadRound } from './read-round.js';
 
@@ -36,17 +37,6 @@ const CALL_READS_MAX = 256;
 const ASYNC_READS_MAX = 32;
 /** The part of `ASYNC_READS_MAX` that scans may use. The remainder is reserved for point reads. */
 const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
-
-/**
- * Returns an error if this node must not serve reads from its local data. That is the case if its data directory is not
- * the one that the cluster has recorded for it, for example after a wipe. Lost keys would then appear never to have
- * existed.
- */
-export function checkLocalReadsAllowed(cluster: ClusterView): EraftError | null {
-  return cluster.membership.state === 'identityMismatch'
-    ? new EraftError('ERAFT_IDENTITY_MISMATCH', cluster.problem)
-    : null;
-}
 
 /** A scan that may start: its ReadIndex, if it needs one, has been confirmed and applied. */
 interface ReadyScan {

@@ -11,11 +11,12 @@ import type { KeyExpiry } from '../expiry.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
 import type { Counters } from '../status/metrics.js';
+import { DeletionBacklog } from './deletion-backlog.js';
 import type { LeasedReads } from './leased-reads.js';
-import { checkLocalReadsAllowed, type ReadExecutor } from './read-executor.js';
+import { checkLocalReadsAllowed } from './local-reads.js';
+import type { ReadExecutor } from './read-executor.js';
 import { ReadRound } from './read-round.js';
 import { type RevisionWaits, readKeyCoverage, scanKeyCoverage } from './revision-waits.js';
-import { UnappliedWrites } from './unapplied-writes.js';
 
 /**
  * The maximum number of rounds (batches of reads, see `ReadQueue`) that await a ReadIndex response. Each holds a
@@ -70,7 +71,7 @@ export class ReadQueue {
   /** The index of the last entry with a range deletion that this replica has proposed. */
   #lastRangeDeletionIndex = 0;
   /** Created when a read would have to wait for a range deletion. */
-  #unappliedWrites: UnappliedWrites | undefined;
+  #deletionBacklog: DeletionBacklog | undefined;
 
   constructor(deps: ReadQueueDeps, replica: ReplicaHandle) {
     this.#deps = deps;
@@ -213,7 +214,7 @@ export class ReadQueue {
 
   /** Frees the keys of entries that have now been applied. */
   onApplied(): void {
-    if (this.#unappliedWrites?.appliedIndex !== this.#replica.appliedIndex) this.#unappliedWrites = undefined;
+    if (this.#deletionBacklog?.appliedIndex !== this.#replica.appliedIndex) this.#deletionBacklog = undefined;
   }
 
   /** Ends the waits of reads that have waited too long or lost their client. Called once per tick. */
@@ -264,16 +265,16 @@ export class ReadQueue {
     const { appliedIndex: applied, groupId, commitIndex, logTime, isEstablishedLeader } = this.#replica;
     if (!isEstablishedLeader || this.#confirmed.at(-1)?.isExamined === true) return;
     if (this.#deps.stateMachine.nextExpiry(groupId) <= logTime.last) return;
-    this.#unappliedWrites ??= new UnappliedWrites(this.#deps.log, groupId, applied);
-    const writes = this.#unappliedWrites;
-    if (!writes.extendTo(commitIndex)) return;
+    this.#deletionBacklog ??= new DeletionBacklog(this.#deps.log, groupId, applied);
+    const backlog = this.#deletionBacklog;
+    if (!backlog.extendTo(commitIndex)) return;
     this.#confirmed = this.#confirmed
-      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, writes)))
+      .map((round) => (round.isExamined ? round : this.#serveUnaffectedReadsOf(round, backlog)))
       .filter(({ reads, scans }) => reads.length + scans.length > 0);
   }
 
   /** Returns a new round with the reads and scans that must still wait. */
-  #serveUnaffectedReadsOf(round: ReadRound, writes: UnappliedWrites): ReadRound {
+  #serveUnaffectedReadsOf(round: ReadRound, backlog: DeletionBacklog): ReadRound {
     const ready = this.#newRound(round.term);
     const waiting = this.#newRound(round.term);
     waiting.readIndex = round.readIndex;
@@ -283,7 +284,7 @@ export class ReadQueue {
     round.forEachUnserved((pending, tag, body) => {
       const isCompared = body.length <= bytesLeft;
       if (isCompared) bytesLeft -= body.length;
-      (isCompared && isUnaffected(body, writes) ? ready : waiting).addRead(body, tag, pending);
+      (isCompared && isUnaffected(body, backlog) ? ready : waiting).addRead(body, tag, pending);
     });
     round.slab.clear();
     if (ready.reads.length > 0) this.#deps.executor.add(ready);
@@ -357,9 +358,9 @@ export class ReadQueue {
   }
 }
 
-function isUnaffected(readBatch: Uint8Array, writes: UnappliedWrites): boolean {
+function isUnaffected(readBatch: Uint8Array, backlog: DeletionBacklog): boolean {
   try {
-    return !decodeReadKeys(readBatch).some((key) => writes.mayChange(key));
+    return !decodeReadKeys(readBatch).some((key) => backlog.mayChange(key));
   } catch {
     return false; // The batch is malformed. The storage engine will reject it.
   }

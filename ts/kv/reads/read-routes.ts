@@ -1,11 +1,10 @@
-// Tells another thread which keys it may read directly from this node's storage. The conditions are those that
-// cached-reads.ts checks for each read on the node's own thread.
+// Tells another thread which keys it may read directly from this node's storage.
 import { toLatin1 } from '../../base/bytes.js';
 import type { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import type { Counters } from '../status/metrics.js';
-import { checkLocalReadsAllowed } from './read-executor.js';
+import { checkLocalReadsAllowed, isReadableSynchronously } from './local-reads.js';
 
 export interface ReadRoutes {
   /** The first key of each shard, in ascending order, with one character per byte. The first one is empty. */
@@ -46,7 +45,7 @@ export class ReadRoutePublisher {
 
   /** Called in each turn in which the replica is active. */
   onReplicaActive(replica: ReplicaHandle): void {
-    this.#setReadable(replica.groupId, !replica.isStopped && !replica.isDiverged && !mayHaveDowntimePending(replica));
+    this.#setReadable(replica.groupId, isReadableSynchronously(replica));
   }
 
   /** Stops direct reads of a group at once. */
@@ -88,14 +87,4 @@ export class ReadRoutePublisher {
     else this.#readableGroups.delete(group);
     this.#hasChanged = true;
   }
-}
-
-/**
- * Returns true for a sole voter that has not applied its no-op entry yet. That entry adds the node's downtime to the
- * expiry clock, so an earlier read could return an expired key. Unlike `KeyExpiry.isDowntimePending`, this is also true
- * while no key has a TTL: replaying the log can create one, and another thread would see it before this one does.
- */
-function mayHaveDowntimePending(replica: ReplicaHandle): boolean {
-  const { latestConf } = replica;
-  return latestConf.allVoters.length === 1 && !replica.isEstablishedLeader && latestConf.isVoter(replica.replicaId);
 }

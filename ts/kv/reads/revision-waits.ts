@@ -1,5 +1,6 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { contains, covers } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME } from '../../proto/frame.js';
@@ -9,7 +10,6 @@ import type { GroupRange, StateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
-import { contains, covers } from '../../base/key-range.js';
 
 /** Returns whether a shard with this key range contains all keys of a request. After a split it may no longer do so. */
 type CoversKeys = (range: GroupRange) => boolean;
@@ -180,7 +180,12 @@ export class RevisionWaits {
     const range = stateMachine.keyRange(this.#replica.groupId);
     if (range === null) return;
     const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(range));
-    const frame = revisionProbeFrame(this.#replica.groupId, { first: range.start, end: range.end }, LINEARIZABLE_PROBE, cluster.electionTimeoutMs);
+    const frame = revisionProbeFrame(
+      this.#replica.groupId,
+      { first: range.start, end: range.end },
+      LINEARIZABLE_PROBE,
+      cluster.electionTimeoutMs,
+    );
     this.#isProbing = true;
     this.#deps.client.send(frame, FRAME.scanPage, (response) => {
       this.#isProbing = false;

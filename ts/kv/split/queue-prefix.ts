@@ -5,12 +5,12 @@
 // All keys of a queue begin with its *queue prefix*, such as `bull:emails:`. Applications choose both parts of it, so a
 // queue is recognized by the names and types of the keys that its library maintains under that prefix.
 import { fromLatin1 } from '../../base/bytes.js';
+import { contains, type KeyRange } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
 import { stampRequest } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
-import { type KeyRange, contains } from '../../base/key-range.js';
 
 /** The types of the keys that queue libraries maintain, by the part of their name that follows the queue prefix. */
 const QUEUE_KEY_TYPES = Object.entries({

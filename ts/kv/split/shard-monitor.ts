@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { contains, type KeyRange, toLatin1Range } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import { FRAME } from '../../proto/frame.js';
@@ -18,7 +19,6 @@ import type { SizeSplitCheck } from './by-size.js';
 import type { LoadMeter } from './load-meter.js';
 import { findQueuePrefix, type QueuePrefixLookup } from './queue-prefix.js';
 import type { SplitDecision } from './split-key.js';
-import { type KeyRange, contains, toLatin1Range } from '../../base/key-range.js';
 
 /**
  * While the placement controller rejects a split by size, `scanSize` skips the scan. Once in this many retries it scans
@@ -77,7 +77,10 @@ export class ShardSplitMonitor {
     // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
     // away.
     const isUnchanged =
-      descriptor?.end === this.#range.end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
+      descriptor?.end === this.#range.end &&
+      !descriptor.system &&
+      size === this.#limits.size &&
+      load === this.#limits.load;
     // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
@@ -119,7 +122,9 @@ export class ShardSplitMonitor {
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision =
-      reason === '' ? await this.#sizeCheck.measure(this.#range.first, this.#queuePrefixOf, () => this.isValid) : { reason };
+      reason === ''
+        ? await this.#sizeCheck.measure(this.#range.first, this.#queuePrefixOf, () => this.isValid)
+        : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }

@@ -4,10 +4,10 @@
 // range. Keys and gaps are therefore disjoint, and the rest of the protocol handles a gap as it does a key, under the
 // name of its first key. native/core/src/store/txn/range_condition.rs has the safety argument.
 import { fromLatin1, nextKey, toLatin1 } from '../../base/bytes.js';
+import { ALL_KEYS, compareByFirstKey, laterEnd, overlaps } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { LIMITS } from '../../base/limits.js';
 import { type CountedRange, WANTS } from '../../proto/txn.js';
-import { ALL_KEYS, laterEnd, overlaps, compareByFirstKey } from '../../base/key-range.js';
 
 export interface LockPlan {
   /** The named keys and the first key of each gap. A key maps to its `WANTS` bits. */
@@ -52,7 +52,8 @@ function mergeOverlapping(ranges: readonly CountedRange[]): CountedRange[] {
   for (const range of ranges.toSorted(compareByFirstKey)) {
     const last = merged.at(-1);
     if (last === undefined || !overlaps(last, range)) merged.push(range);
-    else merged.splice(-1, 1, { ...last, end: laterEnd(last.end, range.end), count: Math.max(last.count, range.count) });
+    else
+      merged.splice(-1, 1, { ...last, end: laterEnd(last.end, range.end), count: Math.max(last.count, range.count) });
   }
   return merged;
 }

@@ -15,10 +15,10 @@
 // step is safe.
 
 import { toLatin1 } from '../../base/bytes.js';
+import { isBeforeEnd } from '../../base/key-range.js';
 import { MiB } from '../../base/limits.js';
 import { decodeTxnPayloadHeader, emptyWriteSet, splitFetch } from '../../proto/txn.js';
 import { type LockPlan, lastKeyOf } from './lock-plan.js';
-import { isBeforeEnd } from '../../base/key-range.js';
 
 /**
  * Once the read sets total this size, further keys are locked without returning their values. Commands that need those

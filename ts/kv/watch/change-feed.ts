@@ -14,7 +14,8 @@ import type { StateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
-import { checkLocalReadsAllowed, type ReadExecutor } from '../reads/read-executor.js';
+import { checkLocalReadsAllowed } from '../reads/local-reads.js';
+import type { ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 

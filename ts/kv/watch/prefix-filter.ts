@@ -1,8 +1,9 @@
 // A filter that quickly detects, in one pass over a changed key, that no watched range contains it. Each range is
 // represented by a hash of the prefix that all its keys share. For a watch on a prefix or a single key, that is the
 // prefix or the key itself. The cost of a lookup does not depend on the number of ranges.
-import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
+
 import type { KeyRange } from '../../base/key-range.js';
+import { extendHash, HASH_SEED } from '../../base/keyed-hash.js';
 
 /** Longer prefixes are truncated. */
 const PREFIX_BYTES_MAX = 128;

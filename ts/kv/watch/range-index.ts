@@ -1,7 +1,6 @@
 // Finds the ranges that contain a key. This is an interval tree (Cormen et al., §14.3), balanced as an AVL tree.
 // Clients choose the ranges, so the height must be logarithmic for every input, not only on average.
-import { type KeyRange, isBeforeEnd, laterEnd } from '../../base/key-range.js';
-
+import { isBeforeEnd, type KeyRange, laterEnd } from '../../base/key-range.js';
 
 export interface IndexedRange extends KeyRange<string> {
   /** Unique within the index. */

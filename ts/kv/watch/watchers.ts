@@ -1,9 +1,9 @@
+import { toLatin1Range } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
 import { type IndexedRange, RangeIndex } from './range-index.js';
-import { toLatin1Range } from '../../base/key-range.js';
 
 /** A watch request that waits for a change in its key range. */
 export interface Watcher extends IndexedRange {

@@ -1,6 +1,7 @@
 import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import type { Build } from '../../base/feature-level.js';
+import { contains } from '../../base/key-range.js';
 import type { Logger } from '../../base/logger.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
@@ -16,7 +17,6 @@ import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
-import { contains } from '../../base/key-range.js';
 
 export interface ReplicaLifecycleOptions {
   readonly nodeId: number;

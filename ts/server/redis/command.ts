@@ -1,10 +1,11 @@
 // The definition of a Redis command in the command table.
-import { type Permission } from '../../kv/auth/access-control.js';
+
+import { ALL_KEYS } from '../../base/key-range.js';
+import type { Permission } from '../../kv/auth/access-control.js';
 import type { ReplicatedCommand } from './replicated-command.js';
 import type { ReplyOrPromise } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { ALL_KEYS } from '../../base/key-range.js';
 
 /**
  * Determines which pipelined commands of one connection may run concurrently: only those of the same class. An

@@ -1,9 +1,9 @@
 // The numbered databases of SELECT. A key of database 0 is stored as it is, and a key of another database gets a
 // prefix. Routing, permissions and WATCH use this *stored key*. native/redis/src/database.rs has the same mapping.
 import { fromLatin1 } from '../../base/bytes.js';
+import type { RangeOptions } from '../../client/key-value.js';
 import { parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
-import type { RangeOptions } from '../../client/key-value.js';
 
 export const DATABASE_COUNT = 16;
 /** Database 0 does not list or flush the keys with this prefix. */

@@ -3,7 +3,9 @@
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE } from '../../base/key-range.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
+import type { RangeOptions } from '../../client/key-value.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
@@ -28,8 +30,6 @@ import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
 import type { RedisStore } from './store.js';
 import type { TimeSlicer } from './time-slicer.js';
-import { EMPTY_RANGE } from '../../base/key-range.js';
-import type { RangeOptions } from '../../client/key-value.js';
 
 const PAGE_BYTES = 32 * KiB;
 const CURSOR_CACHE_BYTES_MAX = 8 * MiB;

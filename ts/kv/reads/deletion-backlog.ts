@@ -1,9 +1,9 @@
 import { toLatin1 } from '../../base/bytes.js';
+import { contains, type KeyRange } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
 import { type LogStore, RECORD_INFO, RECORD_INFO_LENGTH, RECORD_KINDS } from '../../storage/index.js';
-import { type KeyRange, contains } from '../../base/key-range.js';
 
 /** The most log bytes that one instance decodes. It bounds the work on the JavaScript thread. */
 const LOG_BYTES_MAX = 1024 * 1024;
@@ -21,10 +21,14 @@ const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
 ]);
 
 /**
- * The keys that a group's committed log entries after `appliedIndex` may change. `ReadQueue` uses this to serve reads
- * of other keys while the state machine is busy with a large range deletion.
+ * The keys and ranges that a leader's committed entries after `appliedIndex` may change, while its state machine is
+ * busy with a large range deletion. `ReadQueue` uses this to serve confirmed reads of other keys.
+ *
+ * The index of a read lease (native/core/src/engine/leases.rs) cannot answer this. It exists only during a lease, and
+ * holds hashes, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it
+ * is built on demand on the node's thread, and ignores uncommitted entries.
  */
-export class UnappliedWrites {
+export class DeletionBacklog {
   readonly appliedIndex: number;
   readonly #log: LogStore;
   readonly #groupId: number;
