@@ -91,7 +91,6 @@ export class KvNode {
       nodeId,
       initialCluster,
       joined,
-      metaGroupId: META_GROUP,
       storage,
       snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
       network,

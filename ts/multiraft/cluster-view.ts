@@ -63,8 +63,6 @@ interface ClusterViewSources {
 /** What this node currently knows about the cluster and about itself. Reading it has no effects. */
 export class ClusterView {
   readonly nodeId: number;
-  /** The meta group stores the cluster's metadata. Every node is a member of it. */
-  readonly metaGroupId: number;
   readonly membership: MembershipView;
   /** This node's cache of each shard's key range, members and leader. */
   readonly shardMap: ShardMapView;
@@ -87,7 +85,6 @@ export class ClusterView {
     this.nodeId = sources.nodeId;
     this.membership = sources.admission.membership;
     this.metaReplica = sources.admission.metaReplica;
-    this.metaGroupId = this.metaReplica.groupId;
     this.shardMap = sources.shardMap;
     this.links = sources.links;
     this.peers = sources.peerTable.peers;

@@ -57,7 +57,7 @@ export interface MultiRaftService {
 }
 
 export interface MultiRaftOptions {
-  /** This node's id. It is also the id of its replica in the meta group (see `metaGroupId`). */
+  /** This node's id. It is also the id of its replica in the meta group. */
   readonly nodeId: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
@@ -65,8 +65,6 @@ export interface MultiRaftOptions {
    * The meta group's Raft configuration, and its log index, that this node received when it joined a running cluster.
    */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
-  /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
-  readonly metaGroupId: number;
   readonly storage: Storage;
   /** Returns access to a group's snapshot files. `tags` matches asynchronous storage responses to their requests. */
   readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;

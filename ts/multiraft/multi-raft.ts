@@ -117,7 +117,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
 
   /** Builds the components from the bottom up: each one receives only components that are complete. */
   constructor(options: MultiRaftOptions) {
-    const { nodeId, metaGroupId, storage, network, clock, unixMs, logger } = options;
+    const { nodeId, storage, network, clock, unixMs, logger } = options;
     const { electionTimeoutMs } = options.times;
     const { stateMachine } = storage;
     this.#options = options;
@@ -131,7 +131,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     this.#walBatch = new WalBatch(storage.log);
     this.#peerTable = new PeerTable(clock);
     this.#laggingFollowers = new LaggingFollowers(options.limits.appendBytesMax);
-    this.wallClocks = new WallClocks({ nodeId, metaGroupId, clock, unixMs, network, controlMessages });
+    this.wallClocks = new WallClocks({ nodeId, clock, unixMs, network, controlMessages });
     this.shardMap = new ShardMapCache(nodeId);
 
     const timer = () => new CoalescingTimer(clock);
@@ -152,10 +152,9 @@ export class MultiRaft implements TurnRequests, NodeCommands {
     const find = (group: number) => this.find(group);
     const replicas = () => this.replicas;
     const groupExists = (group: number) => shardMap.find(group) !== undefined;
-    this.#placementCommands = new PlacementCommandHandler(metaGroupId, find, groupExists, stateMachine);
+    this.#placementCommands = new PlacementCommandHandler(find, groupExists, stateMachine);
     this.#descriptorBroadcast = new DescriptorBroadcast({
       nodeId,
-      metaGroupId,
       shardMap,
       stateMachine,
       controlMessages,
@@ -372,7 +371,7 @@ export class MultiRaft implements TurnRequests, NodeCommands {
 
   /** Returns the function that creates replicas. They share the node's limits on log size and snapshot traffic. */
   #replicaFactory(): (init: ReplicaInit) => Replica {
-    const { metaGroupId, storage, snapshotFiles, network, clock, random, logger, limits, times } = this.#options;
+    const { storage, snapshotFiles, network, clock, random, logger, limits, times } = this.#options;
     const logUsage = new LogUsage();
     const leases = this.#leaseOptions();
     const { requestNetworkFlush } = this.#scheduler;
@@ -397,7 +396,6 @@ export class MultiRaft implements TurnRequests, NodeCommands {
         fail,
       };
       const options: ReplicaOptions = {
-        metaGroupId,
         storage,
         clock,
         random,
@@ -437,11 +435,10 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   #createAdmission(createReplica: (init: ReplicaInit) => Replica): Admission {
-    const { nodeId, metaGroupId, initialCluster, joined, clientAddress, labels, build } = this.#options;
+    const { nodeId, initialCluster, joined, clientAddress, labels, build } = this.#options;
     const { storage, network, clock, random, logger } = this.#options;
     return new Admission({
       nodeId,
-      metaGroupId,
       initialCluster,
       joined,
       clientAddress,
@@ -459,10 +456,9 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   #createConsistencyChecker(): ConsistencyChecker {
-    const { nodeId, metaGroupId, storage, network, clock, unixMs, logger, limits } = this.#options;
+    const { nodeId, storage, network, clock, unixMs, logger, limits } = this.#options;
     return new ConsistencyChecker({
       nodeId,
-      metaGroupId,
       network,
       clock,
       unixMs,
@@ -478,10 +474,9 @@ export class MultiRaft implements TurnRequests, NodeCommands {
   }
 
   #createLifecycle(createReplica: (init: ReplicaInit) => Replica): ReplicaLifecycle {
-    const { nodeId, metaGroupId, build, storage, clock, logger } = this.#options;
+    const { nodeId, build, storage, clock, logger } = this.#options;
     return new ReplicaLifecycle({
       nodeId,
-      metaGroupId,
       build,
       storage,
       clock,

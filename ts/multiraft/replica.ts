@@ -43,6 +43,7 @@ import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-ha
 import { SplitTracker } from './shards/splits.js';
 import type { SnapshotInfo } from './snapshot/files.js';
 import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
+import { META_GROUP } from '../proto/frame.js';
 
 /** Decides in which turn a replica runs. `Scheduler` implements and documents it. */
 export interface ReplicaScheduler {
@@ -62,7 +63,6 @@ export interface ReplicaTimers extends DeferredFollowerTimers {
 }
 
 export interface ReplicaOptions {
-  readonly metaGroupId: number;
   readonly storage: Pick<Storage, 'log' | 'stateMachine'>;
   readonly clock: Clock;
   readonly random: Random;
@@ -246,7 +246,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #raftConfig(tickMs: number, confEntries: ConfEntries): RaftConfig {
-    const { limits, times, random, metaGroupId, laggingFollowers } = this.#options;
+    const { limits, times, random, laggingFollowers } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
       id: this.#membership.id,
@@ -269,7 +269,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       mayBeTransferee: (member) => !confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
-      needsInitialState: this.groupId !== metaGroupId,
+      needsInitialState: this.groupId !== META_GROUP,
       noopEntryBytes: NOOP_ENTRY_BYTES,
     };
   }
@@ -516,7 +516,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
       const { logger } = this.#options;
-      const groupField = this.groupId === this.#options.metaGroupId ? {} : { group: this.groupId };
+      const groupField = this.groupId === META_GROUP ? {} : { group: this.groupId };
       logger.info('role', { node: this.#nodeId, ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };

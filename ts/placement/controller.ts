@@ -66,8 +66,8 @@ export class PlacementController {
 
   constructor(deps: PlacementControllerDeps) {
     this.#deps = deps;
-    const { shardMap, systemKeys, sendCommand, metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
-    const cluster = { metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes };
+    const { shardMap, systemKeys, sendCommand, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
+    const cluster = { metaGroupConf, shardsPerNodeMax, isSharded, nodes };
     this.#history = new LayoutHistory(systemKeys, deps.logger);
     this.#overrides = new PlacementOverrides(systemKeys);
     this.#moves = new MoveScheduler(this.#overrides);

@@ -12,6 +12,7 @@ import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rule
 import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, DEFAULT_REPLICATION_FACTOR, type PlacementView } from './view.js';
+import { META_GROUP } from '../proto/frame.js';
 
 export type RequestCallback = (outcome: EraftError | Configuration) => void;
 
@@ -184,7 +185,7 @@ export class PlacementRequests {
   /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
   #assertSplitKeepsTolerance(key: string): void {
     const { shardMap } = this.#deps;
-    const { metaGroupId, metaGroupConf } = this.#cluster;
+    const { metaGroupConf } = this.#cluster;
     if (this.#cluster.isSharded()) {
       const shard = shardMap.shardOf(key);
       if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#view.planInput([shard]));
@@ -192,7 +193,7 @@ export class PlacementRequests {
     }
     const conf = metaGroupConf();
     const before = this.#view.planInput([
-      { group: metaGroupId, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
+      { group: META_GROUP, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
     ]);
     assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
@@ -259,7 +260,7 @@ export class PlacementRequests {
    */
   async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
     const { shardMap, sendCommand, systemKeys } = this.#deps;
-    const { metaGroupId, shardsPerNodeMax } = this.#cluster;
+    const { shardsPerNodeMax } = this.#cluster;
     // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
     const splitOrigin = (from: number) =>
       autoSplit && {
@@ -268,7 +269,7 @@ export class PlacementRequests {
       };
     if (!this.#cluster.isSharded()) {
       // Splitting at the empty key gives all user keys to the first shard.
-      sendCommand({ type: 'split', group: metaGroupId, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroupId) });
+      sendCommand({ type: 'split', group: META_GROUP, id: FIRST_SHARD, key: '', ...splitOrigin(META_GROUP) });
       return false;
     }
     const shard = shardMap.shardOf(key);

@@ -11,8 +11,6 @@ export const DEFAULT_REPLICATION_FACTOR = 3;
 
 /** The facts about the cluster on which placement depends. */
 export interface ClusterFacts {
-  /** The id of the meta group, the Raft group that stores cluster metadata. */
-  readonly metaGroupId: number;
   /** Returns the configuration of the meta group. */
   readonly metaGroupConf: () => GroupConf;
   /** A split is rejected if it would give a node more shards than this. */

@@ -45,7 +45,6 @@ function electLeader(recovery: GroupRecovery): { replica: Replica; time: number 
   };
   // Stubs for only those parts of `ReplicaOptions` that the replica uses here.
   const options = {
-    metaGroupId: 1,
     storage: { log, stateMachine: { appliedIndex: () => 20 } },
     peers: { isConnected: () => false, levelMaxOf: () => 0 },
     timers: {},

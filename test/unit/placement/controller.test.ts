@@ -39,7 +39,6 @@ function setUpController(targetNodes: Readonly<Record<number, number>>) {
     shardMap,
     // The cluster's metadata: one replica per shard, and the pins. The meta group (group 1) would store it.
     systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
-    metaGroupId: 1,
     shardsPerNodeMax: 100,
     metaGroupConf: () => initialConf([1, 2, 3]),
     isSharded: () => true,

@@ -11,7 +11,7 @@ import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
-import { frameBody } from '../../proto/frame.js';
+import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
@@ -78,12 +78,11 @@ export class PlacementHandler {
     this.#controller = new PlacementController({
       shardMap,
       systemKeys: new SystemKeyClient(client),
-      metaGroupId: cluster.metaGroupId,
       metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
       // cluster metadata.
-      isSharded: () => stateMachine.keyRange(cluster.metaGroupId)?.system === true,
+      isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
       sendCommand,

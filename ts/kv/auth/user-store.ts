@@ -4,7 +4,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import type { RequestTags } from '../../multiraft/request-tags.js';
-import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
+import { FRAME, FRAME_HEADER_BYTES, META_GROUP } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
@@ -91,7 +91,7 @@ export class UserStore {
       });
       const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
       try {
-        stateMachine.scan(cluster.metaGroupId, tag, body, 0, body.length);
+        stateMachine.scan(META_GROUP, tag, body, 0, body.length);
         // Have the event loop collect the response.
         turns.requestTurn();
       } catch (error) {

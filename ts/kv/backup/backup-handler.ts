@@ -7,7 +7,7 @@ import {
   END_OF_BACKUP,
   encodeBackupReply,
 } from '../../proto/backup-frames.js';
-import { frameBody } from '../../proto/frame.js';
+import { frameBody, META_GROUP } from '../../proto/frame.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
@@ -165,11 +165,10 @@ export class BackupHandler {
     }
     // The source retries an unavailable shard only while the session is still open.
     const isStillOpen = (): boolean => this.#sessions.get(id) === session;
-    const metaGroup = this.#deps.cluster.metaGroupId;
     // Names the awaited shard in timeout errors. The default message is used for zero (no shard) and for the meta
     // group, which holds the cluster's metadata.
     const onWaitingFor = (shard: number): void =>
-      session.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
+      session.setTimeoutReason(shard === 0 || shard === META_GROUP ? null : shardTimeoutReason(shard));
     const session: BackupSession = new BackupSession(
       snapshotId === 0
         ? this.#source.streamAll(isStillOpen, onWaitingFor)

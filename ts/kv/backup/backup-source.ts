@@ -201,7 +201,7 @@ export class BackupSource {
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
   async *#streamUnsplitStore(): ByteStream {
     const { cluster, stateMachine } = this.#deps;
-    const group = cluster.metaGroupId;
+    const group = META_GROUP;
     if (stateMachine.keyRange(group)?.system === true || cluster.shardMap.shards.some((shard) => shard.group !== group))
       return;
     // Learn the leader's revision, and then wait until the local replica has applied it.

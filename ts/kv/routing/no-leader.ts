@@ -4,6 +4,7 @@ import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
@@ -25,7 +26,7 @@ export function explainNoLeader(cluster: ClusterView, network: Network, replica:
   if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
-    const isMetaGroup = group === cluster.metaGroupId;
+    const isMetaGroup = group === META_GROUP;
     const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
     // The meta group stores the cluster's metadata, and at first also all user keys. `system` is true once the user
     // keys have been split off into other shards.

@@ -4,6 +4,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;
@@ -58,18 +59,17 @@ const APPLY_LAG_MAX = 100;
  */
 export function countLocalShards(cluster: ClusterView, stateMachine: StateMachine): LocalShardCounts {
   if (cluster.isStopped) return { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
-  const metaGroup = cluster.metaGroupId;
   const held = cluster.replicas.filter(
     ({ groupId, appliedIndex }) =>
       // A replica that has applied nothing has not yet received its shard's data.
-      appliedIndex > 0 && (groupId !== metaGroup || stateMachine.keyRange(groupId)?.system === false),
+      appliedIndex > 0 && (groupId !== META_GROUP || stateMachine.keyRange(groupId)?.system === false),
   );
   const behind = cluster.replicas.filter((replica) => {
     return (
       replica.leader === 0 ||
       replica.isInstallingSnapshot ||
       replica.status().leaderCommit - replica.appliedIndex > APPLY_LAG_MAX ||
-      (replica.groupId !== metaGroup && replica.appliedIndex === 0)
+      (replica.groupId !== META_GROUP && replica.appliedIndex === 0)
     );
   });
   return {

@@ -87,7 +87,7 @@ export class StatusCollector {
       appliedIndex: replica.appliedIndex,
       lastIndex: replica.lastIndex,
       firstIndex: replica.status().firstIndex,
-      revision: isStopped ? 0 : stateMachine.revision(cluster.metaGroupId),
+      revision: isStopped ? 0 : stateMachine.revision(META_GROUP),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
@@ -163,7 +163,7 @@ export class StatusCollector {
     const { leader } = cluster.metaReplica;
     const { clusterId, conf } = cluster.membership;
     // The meta group starts with all keys. After the first split it holds only cluster metadata, and `system` is true.
-    const isSplit = cluster.shardMap.find(cluster.metaGroupId)?.system === true;
+    const isSplit = cluster.shardMap.find(META_GROUP)?.system === true;
     const shards = isSplit ? listShards(cluster.shardMap) : {};
     const { learners } = confStateOf(conf);
     const unknownProgress = { ranges: [], gaps: [], problem: 'the leader, which makes the backups, is unavailable' };

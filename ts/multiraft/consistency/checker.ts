@@ -27,6 +27,7 @@ import type { Scheduler } from '../scheduler.js';
 import { LocalTasks } from './local-tasks.js';
 import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
 const DUE_FRACTION = 0.75;
@@ -43,7 +44,6 @@ const ABANDONED_MS = 30_000;
 
 export interface ConsistencyCheckerOptions {
   readonly nodeId: number;
-  readonly metaGroupId: number;
   readonly checkIntervalMs: number;
   readonly snapshots: SnapshotStore;
   readonly tags: RequestTags;
@@ -103,8 +103,8 @@ export class ConsistencyChecker {
 
   /** Summarizes the verdicts of all groups. Their leaders broadcast them to every node, in the shard descriptors. */
   get status(): ConsistencyStatus {
-    const { shardMap, metaGroupId, checkIntervalMs, unixMs } = this.#options;
-    const groups = new Set([metaGroupId, ...shardMap.shards.map(({ group }) => group)]);
+    const { shardMap, checkIntervalMs, unixMs } = this.#options;
+    const groups = new Set([META_GROUP, ...shardMap.shards.map(({ group }) => group)]);
     const verdicts = [...groups].map((shard) => ({ shard, ...(shardMap.find(shard)?.verdict ?? NO_VERDICT) }));
     const oldest = verdicts.reduce((min, { checkedAtMs }) => Math.min(min, checkedAtMs), Number.POSITIVE_INFINITY);
     const isChecked = oldest > 0 && shardMap.isComplete;

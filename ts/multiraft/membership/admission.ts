@@ -20,6 +20,7 @@ import { MembershipPersistence } from './persistence.js';
 import { RecoveryQuorum } from './recovery-quorum.js';
 import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * How long a node waits before it bootstraps a single-node cluster, in case it is a member of an existing cluster whose
@@ -34,7 +35,6 @@ interface ShardReplicas {
 
 export interface AdmissionOptions {
   readonly nodeId: ReplicaId;
-  readonly metaGroupId: number;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
@@ -94,9 +94,9 @@ export class Admission {
     this.clientAddress = options.clientAddress;
     this.#startedAt = options.clock.now();
     this.#peerTable = options.peerTable;
-    const { nodeId, initialCluster, metaGroupId, joined, storage, clock, build } = options;
+    const { nodeId, initialCluster, joined, storage, clock, build } = options;
     const recovered =
-      storage.recoveredGroups().find(({ group }) => group === metaGroupId) ?? emptyRecovery(metaGroupId);
+      storage.recoveredGroups().find(({ group }) => group === META_GROUP) ?? emptyRecovery(META_GROUP);
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
     const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;
@@ -112,9 +112,8 @@ export class Admission {
       joined: joinResult?.conf,
       index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.clusterId = storage.stateMachine.clusterId(metaGroupId);
+    this.membership.clusterId = storage.stateMachine.clusterId(META_GROUP);
     this.#persistence = new MembershipPersistence({
-      metaGroupId,
       log: storage.log,
       clock,
       membership: this.membership,
@@ -128,7 +127,7 @@ export class Admission {
       });
     this.#repair = new LogRepair(recovered.damaged, new RecoveryQuorum(nodeId, this.membership.knownMembers));
     this.metaReplica = options.createReplica({
-      groupId: metaGroupId,
+      groupId: META_GROUP,
       recovery: recovered,
       membership: this.membership,
       onConfCommitted: (corrected) => this.#onConfCommitted(corrected),
@@ -213,7 +212,7 @@ export class Admission {
   loadClusterId(): void {
     const { membership } = this;
     if (membership.clusterId !== '') return;
-    membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
+    membership.clusterId = this.#options.storage.stateMachine.clusterId(META_GROUP);
     if (membership.clusterId === '') return;
     this.#options.logger.info('learned the cluster id', { node: this.#options.nodeId, cluster: membership.clusterId });
     this.#options.network.announce();
@@ -350,11 +349,11 @@ export class Admission {
    */
   advanceRepair(isPersisted: boolean): boolean {
     const repair = this.#repair;
-    const { storage, logger, nodeId, metaGroupId, network } = this.#options;
+    const { storage, logger, nodeId, network } = this.#options;
     if (repair.phase === 'persisting' && isPersisted) {
       // The write that clears the suspicion of a rollback also stores the recovered incarnations, so they come first.
       this.#incarnations.markAllRecovered();
-      if (!this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))) return false;
+      if (!this.#persistence.tryWrite(() => storage.setRepaired(META_GROUP))) return false;
     }
     if (!repair.advance(this.metaReplica, isPersisted)) return false;
     if (repair.phase === 'intact') {

@@ -2,12 +2,12 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { LogStore } from '../../storage/index.js';
 import type { Membership } from './membership.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** The delay before a write that failed on a full disk is retried. */
 const RETRY_MS = 1_000;
 
 export interface MembershipPersistenceOptions {
-  readonly metaGroupId: number;
   readonly log: LogStore;
   readonly clock: Clock;
   readonly membership: Membership;
@@ -38,9 +38,9 @@ export class MembershipPersistence {
 
   /** Submits the current configuration to the WAL. */
   saveMembers(): void {
-    const { log, membership, metaGroupId } = this.#options;
+    const { log, membership } = this.#options;
     const bytes = membership.encode();
-    this.#pendingSaves.push({ walSeq: log.saveConf(metaGroupId, membership.index, bytes), bytes });
+    this.#pendingSaves.push({ walSeq: log.saveConf(META_GROUP, membership.index, bytes), bytes });
   }
 
   /**

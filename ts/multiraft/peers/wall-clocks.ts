@@ -5,6 +5,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { Network } from '../../transport/network.js';
 import type { ControlMessageSender } from './control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** Clocks that differ by at most this much count as equal. It bounds how early a key can expire. */
 export const CLOCK_TOLERANCE_MS = 100;
@@ -16,8 +17,6 @@ const JUMP_MS_MIN = 1_000;
 
 export interface WallClocksOptions {
   readonly nodeId: number;
-  /** Every control message names a group. These name the meta group, of which every node is a member. */
-  readonly metaGroupId: number;
   readonly clock: Clock;
   /** The local wall clock. */
   readonly unixMs: () => number;
@@ -143,7 +142,7 @@ export class WallClocks {
     const { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs } = this.#instant();
     this.#options.controlMessages.send(node, {
       type: 'readClock',
-      group: this.#options.metaGroupId,
+      group: META_GROUP,
       sentAtMonotonicMs,
       sentAtUnixMs,
     });

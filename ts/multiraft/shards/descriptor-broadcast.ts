@@ -7,6 +7,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** How often the sizes of shards are measured. Idle shards are skipped. */
 const MEASURE_INTERVAL_MS = 5_000;
@@ -15,8 +16,6 @@ const DIGEST_INTERVAL_MS = 1_000;
 
 export interface DescriptorBroadcastOptions {
   readonly nodeId: number;
-  /** Digests belong to no shard, but every control message must name a group, so they name the meta group. */
-  readonly metaGroupId: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
@@ -215,7 +214,7 @@ export class DescriptorBroadcast {
   }
 
   #sendDigest(node: number, digests: readonly number[]): void {
-    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums: digests });
+    this.#options.controlMessages.send(node, { type: 'digest', group: META_GROUP, sums: digests });
   }
 }
 

@@ -17,10 +17,10 @@ import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 export interface ReplicaLifecycleOptions {
   readonly nodeId: number;
-  readonly metaGroupId: number;
   readonly build: Build;
   readonly storage: Pick<
     Storage,
@@ -96,13 +96,13 @@ export class ReplicaLifecycle {
 
   /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
-    const { storage, nodeId: node, metaGroupId } = this.#options;
+    const { storage, nodeId: node } = this.#options;
     // A parent has a lower id than its children, and must be started first.
     const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
-    const isMetaLogDamaged = recovered.some(({ group, damaged }) => group === metaGroupId && damaged !== undefined);
+    const isMetaLogDamaged = recovered.some(({ group, damaged }) => group === META_GROUP && damaged !== undefined);
     for (const recovery of recovered) {
       const { group, conf: savedConf, confIndex, damaged } = recovery;
-      if (group === metaGroupId || savedConf === undefined) continue;
+      if (group === META_GROUP || savedConf === undefined) continue;
       const conf = decodeGroupConf(savedConf);
       const replicaId = replicaOnNode(conf, node);
       // Damage to the meta group's log casts doubt on the whole data directory, so every shard replica counts as lost.
@@ -205,7 +205,7 @@ export class ReplicaLifecycle {
    */
   acceptsSender(localReplica: Replica, { from }: Pick<Message, 'from'>): boolean {
     const { groupId: group, conf } = localReplica;
-    if (group === this.#options.metaGroupId || localReplica.leader === from || !isRemoved(conf, from)) return true;
+    if (group === META_GROUP || localReplica.leader === from || !isRemoved(conf, from)) return true;
     this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'replicaRemoved', group, replica: from });
     return false;
   }
@@ -304,7 +304,7 @@ export class ReplicaLifecycle {
     existing: LocalShard | undefined,
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
-    if (nodeOf(replicaId) !== this.#options.nodeId || group === this.#options.metaGroupId || this.#deleting.has(group))
+    if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#deleting.has(group))
       return;
     if (existing !== undefined || this.#lostReplicas.has(group)) {
       // The request implies that any local replica with a lower id was removed.
@@ -406,8 +406,8 @@ export class ReplicaLifecycle {
   // Tested:  test/unit/kv/replica-creation.test.ts
   /** Returns whether this node may create the replica that a split of group `parent` has assigned to it. */
   #mayInheritId(parent: number, replicaId: ReplicaId): boolean {
-    const { scheduler, metaGroupId, admission } = this.#options;
-    return scheduler.find(parent)?.replicaId === replicaId && !(parent === metaGroupId && admission.isRepairing);
+    const { scheduler, admission } = this.#options;
+    return scheduler.find(parent)?.replicaId === replicaId && !(parent === META_GROUP && admission.isRepairing);
   }
 
   /**
@@ -424,12 +424,12 @@ export class ReplicaLifecycle {
    * group has never split. Null if that is not known yet, because committed entries are still unapplied.
    */
   get #replicaToTombstone(): ReplicaId | null {
-    const { storage, metaGroupId, nodeId, scheduler } = this.#options;
-    const metaReplica = scheduler.find(metaGroupId);
+    const { storage, nodeId, scheduler } = this.#options;
+    const metaReplica = scheduler.find(META_GROUP);
     if (metaReplica === undefined || metaReplica.appliedIndex < metaReplica.commitIndex) return null;
     // A replica id combines a node id with an ordinal. The first shard inherits the meta group's ids, whose ordinal is
     // zero.
-    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(nodeId, 0) : 0;
+    return storage.stateMachine.keyRange(META_GROUP)?.system === true ? makeReplicaId(nodeId, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
@@ -464,7 +464,7 @@ export class ReplicaLifecycle {
    * not have been written to the state machine yet.
    */
   *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
-    yield [this.#options.metaGroupId, NO_KEY];
+    yield [META_GROUP, NO_KEY];
     for (const [group, { start }] of this.#shards) yield [group, start];
     for (const group of this.#deleting) yield [group, NO_KEY];
   }

@@ -5,13 +5,13 @@ import type { StateMachine } from '../../storage/index.js';
 import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
  * remove a replica that has lost data. The sending node repeats each command until it has taken effect.
  */
 export class PlacementCommandHandler {
-  readonly #metaGroupId: number;
   readonly #findReplica: (groupId: number) => Replica | undefined;
   /** The newest change per key. The key is `group` for moving replicas, and `group/replica` for removing one. */
   readonly #latestRequests = new Map<string, PlacementChange>();
@@ -19,18 +19,14 @@ export class PlacementCommandHandler {
   readonly #stateMachine: StateMachine;
 
   /**
-   * @param metaGroupId - The Raft group whose members are all nodes of the cluster. Placement commands never change its
-   *   members.
    */
   constructor(
-    metaGroupId: number,
     findReplica: (groupId: number) => Replica | undefined,
     groupExists: (groupId: number) => boolean,
     stateMachine: StateMachine,
   ) {
     this.#stateMachine = stateMachine;
     this.#groupExists = groupExists;
-    this.#metaGroupId = metaGroupId;
     this.#findReplica = findReplica;
   }
 
@@ -58,7 +54,7 @@ export class PlacementCommandHandler {
    * change.
    */
   #moveReplicas(replica: Replica, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
-    if (replica.groupId === this.#metaGroupId || replica.confIndex !== confIndex) return false;
+    if (replica.groupId === META_GROUP || replica.confIndex !== confIndex) return false;
     this.#requestLatest(replica, { type: 'place', nodes }, `${replica.groupId}`);
     return true;
   }
@@ -72,7 +68,7 @@ export class PlacementCommandHandler {
   }
 
   #removeLostReplica(replica: Replica, replicaId: ReplicaId): void {
-    if (replica.groupId === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
+    if (replica.groupId === META_GROUP || !replica.conf.members.has(replicaId)) return;
     this.#requestLatest(replica, { type: 'drop', replica: replicaId }, `${replica.groupId}/${replicaId}`);
   }
 
