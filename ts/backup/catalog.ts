@@ -18,6 +18,7 @@ import {
 import { OWNER_PREFIX, writeOwnerMarker } from './owner-marker.js';
 import { type Chain, PointIndex, type TimeRange } from './point-index.js';
 import type { BackupTarget } from './target.js';
+import { formatTime } from '../base/format.js';
 
 export type { Chain, RestorePoint, TimeRange };
 
@@ -34,8 +35,6 @@ export interface CatalogOptions {
 }
 
 const CONCURRENT_DOWNLOADS = 8;
-
-const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 /**
  * The restore points in a backup location. Only `open` and `prune` list the location. In between, the catalog knows its

@@ -58,6 +58,14 @@ export function toLatin1(bytes: Uint8Array): string {
   return buffer.toString('latin1');
 }
 
+const NON_ASCII = /[\u0080-\uffff]/;
+
+/** Like `toLatin1`, but also accepts a string, which stands for its UTF-8 bytes. */
+export function keyText(key: Bytes): string {
+  if (typeof key !== 'string') return toLatin1(key);
+  return NON_ASCII.test(key) ? toLatin1(Buffer.from(key)) : key;
+}
+
 export function fromLatin1(text: string): Buffer {
   return Buffer.from(text, 'latin1');
 }

@@ -47,3 +47,7 @@ export function withErrorHandler(clock: Clock, onError: (error: unknown) => void
     endOfTurn: (callback) => clock.endOfTurn(guard(callback)),
   };
 }
+
+export function sleep(clock: Clock, ms: number): Promise<void> {
+  return new Promise((resolve) => clock.after(ms, resolve));
+}

@@ -30,3 +30,6 @@ export function formatIdList(noun: string, ids: readonly number[]): string {
   const remaining = ids.length - listed.length;
   return `${noun}s ${listed.join(', ')} and ${remaining === 1 ? ids.at(-1) : `${remaining} more`}`;
 }
+
+/** Formats Unix milliseconds in ISO 8601. */
+export const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();

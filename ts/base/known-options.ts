@@ -50,5 +50,9 @@ function formatOption(name: string, section: string): string {
 
 /** @throws {@link EraftError} `ERAFT_CONFIG` with `message` if `condition` is false. */
 export function assertSetting(condition: boolean, message: string): asserts condition {
-  if (!condition) throw new EraftError('ERAFT_CONFIG', message);
+  if (!condition) throwConfigError(message);
+}
+
+export function throwConfigError(message: string): never {
+  throw new EraftError('ERAFT_CONFIG', message);
 }

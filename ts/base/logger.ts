@@ -33,9 +33,16 @@ export interface Logger {
 /** The message of audit log lines, which record a user's action. They are exempt from log limits. */
 export const AUDIT_MESSAGE = 'audit';
 
-const noop = (): void => undefined;
+export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
+export type LogFields = Readonly<Record<string, unknown>> | undefined;
 
-export const SILENT_LOGGER: Logger = { debug: noop, info: noop, warn: noop, error: noop };
+/** Returns a logger that passes the lines of all levels to `log`. */
+export function createLogger(log: (level: LogLevel, message: string, fields: LogFields) => void): Logger {
+  const at = (level: LogLevel) => (message: string, fields?: LogFields) => log(level, message, fields);
+  return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') };
+}
+
+export const SILENT_LOGGER = createLogger(() => undefined);
 
 /** Returns a `warn` that logs at most once in ten seconds, for warnings that any remote host can cause. */
 export function throttledWarn(logger: Logger, clock: Clock): Logger['warn'] {

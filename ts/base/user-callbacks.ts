@@ -1,6 +1,6 @@
 // Isolates eraft from exceptions in user-supplied event listeners and loggers.
 import type { EventEmitter } from 'node:events';
-import type { Logger } from './logger.js';
+import { type Logger, createLogger } from './logger.js';
 
 /** Emits an event. An exception from a listener is rethrown later as an uncaught exception, not into the caller. */
 export function emitSafely(events: EventEmitter, name: string, ...args: readonly unknown[]): void {
@@ -9,12 +9,7 @@ export function emitSafely(events: EventEmitter, name: string, ...args: readonly
 
 /** Wraps a user's logger so that its exceptions are rethrown later as uncaught exceptions, not into the caller. */
 export function safeLogger(logger: Logger): Logger {
-  return {
-    debug: (message, fields) => runIsolated(() => logger.debug(message, fields)),
-    info: (message, fields) => runIsolated(() => logger.info(message, fields)),
-    warn: (message, fields) => runIsolated(() => logger.warn(message, fields)),
-    error: (message, fields) => runIsolated(() => logger.error(message, fields)),
-  };
+  return createLogger((level, message, fields) => runIsolated(() => logger[level](message, fields)));
 }
 
 function runIsolated(callback: () => unknown): void {

@@ -1,5 +1,6 @@
 // Rate-limits repeated log messages, so that a flood of one message does not fill the log and bury its cause.
 import type { Clock, Timer } from '../base/clock.js';
+import type { LogLevel, LogFields } from '../base/logger.js';
 
 export const WINDOW_MS = 10_000;
 export const REPEATS_MAX = 100;
@@ -10,24 +11,22 @@ export const REPEATS_MAX = 100;
 export const KINDS_MAX = 128;
 
 export const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
-export type Level = (typeof LEVELS)[number];
-type Fields = Readonly<Record<string, unknown>> | undefined;
 
 export class LogRateLimiter {
   readonly #repeatsMax: number;
   readonly #clock: Clock;
-  readonly #write: (level: Level, message: string, fields: Fields) => void;
+  readonly #write: (level: LogLevel, message: string, fields: LogFields) => void;
   readonly #counts = new Map<string, number>();
   /**
    * For each kind that is over the limit, its most recent line, ordered by arrival. `endWindow` writes these lines, so
    * a line is counted in `#suppressed` only when a newer one replaces it here.
    */
-  readonly #latestSuppressed = new Map<string, readonly [Level, string, Fields]>();
+  readonly #latestSuppressed = new Map<string, readonly [LogLevel, string, LogFields]>();
   #windowTimer: Timer | undefined;
   #suppressed = 0;
 
   /** @param repeatsMax - The number of lines of one kind that are written per window before suppression starts. */
-  constructor(repeatsMax: number, clock: Clock, write: (level: Level, message: string, fields: Fields) => void) {
+  constructor(repeatsMax: number, clock: Clock, write: (level: LogLevel, message: string, fields: LogFields) => void) {
     this.#repeatsMax = repeatsMax;
     this.#clock = clock;
     this.#write = write;
@@ -42,7 +41,7 @@ export class LogRateLimiter {
    * Writes the line unless its kind is over the limit. Two lines are of the same kind if they have the same level and
    * the same message, ignoring numbers.
    */
-  log(level: Level, message: string, fields?: Fields): void {
+  log(level: LogLevel, message: string, fields?: LogFields): void {
     this.#windowTimer ??= this.#clock.after(WINDOW_MS, () => this.endWindow());
     const messageKind = `${level} ${message.replaceAll(/\d+/g, '0')}`;
     const kind = this.#counts.has(messageKind) || this.#counts.size < KINDS_MAX ? messageKind : level;

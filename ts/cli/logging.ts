@@ -2,12 +2,12 @@
 // except for debug lines and audit lines, which record security-relevant events.
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
-import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER, type LogLevel, createLogger } from '../base/logger.js';
 import { escapeControls } from './io.js';
-import { LEVELS, type Level, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
+import { LEVELS, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 
-type LineFormatter = (level: Level, message: string, fields: object | undefined) => string;
+type LineFormatter = (level: LogLevel, message: string, fields: object | undefined) => string;
 
 /** Fields that are added to every JSON line. The text format omits them. */
 export interface LogContext {
@@ -32,19 +32,15 @@ export function openLogger(minLevel: string, format: string, context: LogContext
     writer.pause();
     rateLimiter.endWindow();
   });
-  const createLogMethod = (level: Level): Logger[Level] => {
-    const enabled = LEVELS.indexOf(level) >= LEVELS.indexOf(minLevel as Level);
-    return (message, fields) => {
-      if (message === AUDIT_MESSAGE) writer.writeAudit(formatLine(level, message, fields));
-      else if (enabled && level === 'debug') writer.write(formatLine(level, message, fields));
-      else if (enabled) rateLimiter.log(level, message, fields);
-    };
-  };
+  const enabledLevels = LEVELS.slice(Math.max(0, LEVELS.indexOf(minLevel as LogLevel)));
+  const logger = createLogger((level, message, fields) => {
+    const isEnabled = enabledLevels.includes(level);
+    if (message === AUDIT_MESSAGE) writer.writeAudit(formatLine(level, message, fields));
+    else if (isEnabled && level === 'debug') writer.write(formatLine(level, message, fields));
+    else if (isEnabled) rateLimiter.log(level, message, fields);
+  });
   return {
-    debug: createLogMethod('debug'),
-    info: createLogMethod('info'),
-    warn: createLogMethod('warn'),
-    error: createLogMethod('error'),
+    ...logger,
     get dropped() {
       return writer.dropped;
     },

@@ -10,3 +10,12 @@ export function onAbort(signal: AbortSignal | undefined, listener: () => void): 
   signal.addEventListener('abort', listener, { once: true });
   return () => signal.removeEventListener('abort', listener);
 }
+
+/** Settles like `work`, or rejects with the signal's reason as soon as it is aborted. `work` is not cancelled. */
+export function unlessAborted<R>(work: R | PromiseLike<R>, signal: AbortSignal): Promise<R> {
+  return new Promise<R>((resolve, reject) => {
+    if (signal.aborted) reject(signal.reason);
+    const removeListener = onAbort(signal, () => reject(signal.reason));
+    void Promise.resolve(work).then(resolve, reject).finally(removeListener);
+  });
+}

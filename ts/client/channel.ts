@@ -234,14 +234,14 @@ export class Channel implements TransportEvents {
     if (kind === FRAME.leader) {
       const leader = decodeLeader(frameBody(frame));
       if (group !== META_GROUP) {
-        this.#transport.setShardLeader(group, leader);
+        this.#transport.setShardLeader?.(group, leader);
         return;
       }
       // A leader id of 0 means that the node knows no leader. Its list of the cluster's endpoints may then be
       // incomplete.
-      this.#transport.updateEndpoints(leader.endpoints, /* isComplete */ leader.id !== 0);
-      if (leader.id === 0) this.#transport.reportNoLeader();
-      else this.#transport.followLeader(leader);
+      this.#transport.updateEndpoints?.(leader.endpoints, /* isComplete */ leader.id !== 0);
+      if (leader.id === 0) this.#transport.reportNoLeader?.();
+      else this.#transport.followLeader?.(leader);
       return;
     }
     const handler = this.#handlers.get(requestId);
@@ -252,8 +252,8 @@ export class Channel implements TransportEvents {
       this.#handlers.remove(requestId);
       handler?.onRejected(error);
       if (error.leader === undefined) return;
-      if (group === META_GROUP) this.#transport.followLeader(error.leader);
-      else this.#transport.setShardLeader(group, error.leader);
+      if (group === META_GROUP) this.#transport.followLeader?.(error.leader);
+      else this.#transport.setShardLeader?.(group, error.leader);
     } else if (handler !== undefined) {
       if (kind !== handler.responseKind) {
         throw new EraftError(

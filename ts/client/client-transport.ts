@@ -17,6 +17,7 @@
 // and random sources are injected, so that tests can run in virtual time.
 import type { EraftError } from '../base/errors.js';
 import type { Leader } from '../proto/connection-frames.js';
+import { LIMITS } from '../base/limits.js';
 
 /** The limits of the connected node, as reported in its handshake response. */
 export interface TransportLimits {
@@ -84,17 +85,17 @@ export interface ClientTransport {
    * @param isComplete - False if addresses may be missing, because the node that sent the list has not been in contact
    *   with every other node since its own start.
    */
-  updateEndpoints(endpoints: string, isComplete: boolean): void;
+  updateEndpoints?(endpoints: string, isComplete: boolean): void;
   /**
    * Reports the leader of the meta group, the Raft group that stores the cluster's metadata. The transport may
    * reconnect to it, which causes `onDown` and then `onUp`.
    */
-  followLeader(leader: Leader): void;
+  followLeader?(leader: Leader): void;
   /**
    * Reports the leader of the shard with Raft group id `group`. The transport may send that shard's requests directly
    * to it.
    */
-  setShardLeader(group: number, leader: Leader): void;
+  setShardLeader?(group: number, leader: Leader): void;
   /**
    * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the
    * node holds state for this connection, such as the snapshot that a scan reads.
@@ -103,9 +104,18 @@ export interface ClientTransport {
   /**
    * Reports that the connected node knows no leader of the meta group. If that lasts, the transport tries another node.
    */
-  reportNoLeader(): void;
+  reportNoLeader?(): void;
   /** Disconnects from a node that has failed or violated the protocol, and reconnects: `onDown`, and later `onUp`. */
   fail(reason: EraftError): void;
   /** Closes the transport. No events are delivered afterwards. */
   close(): void;
 }
+
+/** The limits of a node of this version. */
+export const LOCAL_LIMITS: TransportLimits = {
+  keyBytesMax: LIMITS.keyBytesMax,
+  valueBytesMax: LIMITS.valueBytesMax,
+  frameBytesMax: LIMITS.clientFrameBytesMax,
+  batchCommandsMax: LIMITS.batchCommandsMax,
+  inflightBatchesMax: LIMITS.sessionWindow,
+};

@@ -11,7 +11,7 @@ import { AdminRequests, backupStream, compactAllNodes } from './admin/maintenanc
 import { UserAdmin, type Users } from './admin/users.js';
 import { ClientLifecycle, PendingCalls, Turn } from './call.js';
 import { Channel } from './channel.js';
-import type { ClientTransport, TransportLimits } from './client-transport.js';
+import { type ClientTransport, LOCAL_LIMITS } from './client-transport.js';
 import { RAW_ENTRIES } from './entry-codec.js';
 import type { CallOptions, Encoding, RedisOptions, RedisReply, RedisWord } from './key-value.js';
 import { LockClient } from './lock.js';
@@ -77,15 +77,6 @@ export const CALL_DEFAULTS = {
 } as const;
 
 const UNLIMITED_QUEUES = { queueCommandsMax: Number.POSITIVE_INFINITY, queueBytesMax: Number.POSITIVE_INFINITY };
-
-/** The limits that apply until the transport connects and reports those of the node. */
-const INITIAL_LIMITS: TransportLimits = {
-  keyBytesMax: LIMITS.keyBytesMax,
-  valueBytesMax: LIMITS.valueBytesMax,
-  frameBytesMax: LIMITS.clientFrameBytesMax,
-  batchCommandsMax: LIMITS.batchCommandsMax,
-  inflightBatchesMax: 1,
-};
 
 /** The components with which the Redis and HTTP listeners add commands of their own. */
 type ClientExtension = ReturnType<typeof createComponents>['extension'];
@@ -199,7 +190,8 @@ function createComponents(options: KeyValueClientOptions) {
   // Secrets and lock ids must not come from `Math.random`. Undefined selects the operating system's secure generator.
   const secretRandom = options.random;
 
-  const channel = new Channel(options.transport, INITIAL_LIMITS);
+  // These limits apply until the node has reported its own.
+  const channel = new Channel(options.transport, { ...LOCAL_LIMITS, inflightBatchesMax: 1 });
   const turn = new Turn(clock);
   const pending = new PendingCalls(keepAliveClock, () => turn.scheduleEnd());
   const lifecycle = new ClientLifecycle(channel, pending, keepAliveClock);
@@ -246,7 +238,7 @@ function createComponents(options: KeyValueClientOptions) {
   const changeLog = new ChangeLogClient(writes, singleRequests, lifecycle, keepAliveClock, random, waitsInQueue);
   const poller = new ChangePoller(changeLog, shardMap, clock, random);
   const watcher = new Watcher(poller, lifecycle, clock, timeoutMs);
-  const locks = new LockClient(changeLog, lifecycle, keepAliveClock, timeoutMs, secretRandom);
+  const locks = new LockClient({ changeLog, lifecycle, clock: keepAliveClock, timeoutMs, secretRandom });
   const admin = new AdminRequests(channel, singleRequests, lifecycle, keepAliveClock, random, timeoutMs);
   const redis = new RedisRequests({ writes, shardMap, lifecycle, pending, turn, timeoutMs }, clock, secretRandom);
 

@@ -1,10 +1,9 @@
 // The transport to a node in the same process. Requests and responses are passed by function calls.
 import type { EraftError } from '../base/errors.js';
-import { LIMITS } from '../base/limits.js';
 import type { SendCapacity } from '../base/send-capacity.js';
 import { setImmediate } from '../base/timers.js';
 import { isNodeFailure } from './channel.js';
-import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
+import { type ClientTransport, type TransportEvents, LOCAL_LIMITS } from './client-transport.js';
 
 /** The part of a node's key-value service that the transport uses. */
 export interface FrameService {
@@ -21,16 +20,6 @@ export interface FrameService {
   /** Continues the responses that were held back because of `sendCapacity`. */
   resumeReads?(): void;
 }
-
-/** The limits that a network client would receive in the handshake. */
-const LOCAL_LIMITS: TransportLimits = {
-  keyBytesMax: LIMITS.keyBytesMax,
-  valueBytesMax: LIMITS.valueBytesMax,
-  frameBytesMax: LIMITS.clientFrameBytesMax,
-  batchCommandsMax: LIMITS.batchCommandsMax,
-  // `sessionWindow` is the number of unacknowledged write batches per client for which a node can detect retries.
-  inflightBatchesMax: LIMITS.sessionWindow,
-};
 
 /**
  * The transport of an embedded `Store`. It needs no handshake and never reconnects to the leader, because the local
@@ -98,24 +87,8 @@ export class LocalTransport implements ClientTransport {
     if (this.#connection !== undefined) this.#service?.handle(frame, this.#connection);
   }
 
-  updateEndpoints(): void {
-    // There is no other node to connect to.
-  }
-
-  followLeader(): void {
-    // The local node forwards requests to the leader.
-  }
-
-  setShardLeader(): void {
-    // The local node forwards requests to the shard's leader.
-  }
-
   pinConnection(): () => void {
     return () => undefined; // This transport never switches nodes.
-  }
-
-  reportNoLeader(): void {
-    // There is no other node to connect to.
   }
 
   /**

@@ -73,26 +73,21 @@ export interface LockGrant {
   readonly validMs: number;
 }
 
-export class LockClient {
-  readonly #changeLog: ChangeLogClient;
-  readonly #lifecycle: ClientLifecycle;
+interface LockDeps {
+  readonly changeLog: ChangeLogClient;
+  readonly lifecycle: ClientLifecycle;
   /** Its timers keep the process alive. */
-  readonly #clock: Clock;
-  readonly #timeoutMs: number;
-  readonly #secretRandom: Random | undefined;
+  readonly clock: Clock;
+  readonly timeoutMs: number;
+  /** Generates lock ids in simulations. By default, they come from a secure source. */
+  readonly secretRandom: Random | undefined;
+}
 
-  constructor(
-    changeLog: ChangeLogClient,
-    lifecycle: ClientLifecycle,
-    keepAliveClock: Clock,
-    timeoutMs: number,
-    secretRandom: Random | undefined,
-  ) {
-    this.#changeLog = changeLog;
-    this.#lifecycle = lifecycle;
-    this.#clock = keepAliveClock;
-    this.#timeoutMs = timeoutMs;
-    this.#secretRandom = secretRandom;
+export class LockClient {
+  readonly #deps: LockDeps;
+
+  constructor(deps: LockDeps) {
+    this.#deps = deps;
   }
 
   /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
@@ -104,7 +99,7 @@ export class LockClient {
     assertBytes(value, 'value');
     const shouldWait = validateFlag(options.wait ?? true, 'wait');
     const deadline =
-      this.#clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#timeoutMs);
+      this.#deps.clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#deps.timeoutMs);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     const request = this.#createRequest(name, ttlMs, signal);
@@ -121,7 +116,7 @@ export class LockClient {
   ): Promise<DetachedLock & LockGrant> {
     const { value, ttlMs, wait, timeoutMs, signal } = options;
     if (signal.aborted) throw abortError(signal, 'not-applied');
-    const startedAt = this.#clock.now();
+    const startedAt = this.#deps.clock.now();
     const request = this.#createRequest(name, ttlMs, signal);
     const { token } = await request.acquire(value, startedAt + timeoutMs, wait);
     const { id, validUntil } = request.detach();
@@ -131,7 +126,7 @@ export class LockClient {
   /** @throws ERAFT_LOCK_LOST if this acquisition no longer holds the lock. */
   async renewDetached({ name, id, ttlMs }: DetachedLock, timeoutMs: number): Promise<LockGrant> {
     const command = createCommand(COMMAND.renew, name, id, ttlMs);
-    const { number: token } = await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs);
+    const { number: token } = await this.#deps.changeLog.submitCommand(command, this.#deps.clock.now() + timeoutMs);
     if (token === 0) throw lostError(name, 'is not held with this id: it expired, or was released or overwritten');
     return { token, validMs: Math.floor(VALID_FRACTION * ttlMs) };
   }
@@ -139,17 +134,13 @@ export class LockClient {
   /** Returns false if this acquisition no longer held the lock. */
   async releaseDetached({ name, id }: DetachedLock, timeoutMs: number): Promise<boolean> {
     const command = createCommand(COMMAND.unlock, name, id);
-    return (await this.#changeLog.submitCommand(command, this.#clock.now() + timeoutMs)).number === 1;
+    return (await this.#deps.changeLog.submitCommand(command, this.#deps.clock.now() + timeoutMs)).number === 1;
   }
 
   #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockRequest {
     // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
-    const id = Buffer.concat([generateSessionSecret(this.#secretRandom), generateSessionSecret(this.#secretRandom)]);
-    return new LockRequest(
-      this.#changeLog,
-      this.#lifecycle,
-      this.#clock,
-      this.#timeoutMs,
+    const id = Buffer.concat([generateSessionSecret(this.#deps.secretRandom), generateSessionSecret(this.#deps.secretRandom)]);
+    return new LockRequest(this.#deps,
       id,
       copyBytes(name),
       ttlMs,
@@ -164,11 +155,7 @@ function lostError(name: Uint8Array, detail: string): EraftError {
 
 /** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
 class LockRequest {
-  readonly #changeLog: ChangeLogClient;
-  readonly #lifecycle: ClientLifecycle;
-  /** Its timers keep the process alive. */
-  readonly #clock: Clock;
-  readonly #timeoutMs: number;
+  readonly #deps: LockDeps;
   readonly #name: Uint8Array;
   readonly #ttlMs: number;
   readonly #id: Uint8Array;
@@ -184,24 +171,18 @@ class LockRequest {
   #unlockResult: Promise<unknown> | undefined;
 
   constructor(
-    changeLog: ChangeLogClient,
-    lifecycle: ClientLifecycle,
-    keepAliveClock: Clock,
-    timeoutMs: number,
+    deps: LockDeps,
     id: Uint8Array,
     name: Uint8Array,
     ttlMs: number,
     signal: AbortSignal | undefined,
   ) {
-    this.#changeLog = changeLog;
-    this.#lifecycle = lifecycle;
-    this.#clock = keepAliveClock;
-    this.#timeoutMs = timeoutMs;
+    this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
     this.#id = id;
     this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
-    this.#lifecycle.addCloseHook(this.#onClose);
+    this.#deps.lifecycle.addCloseHook(this.#onClose);
   }
 
   async acquire(value: Uint8Array, deadline: number, shouldWait: boolean): Promise<Lock> {
@@ -224,7 +205,7 @@ class LockRequest {
   #removeTimersAndListeners(): void {
     for (const timer of this.#timers) timer.cancel();
     this.#removeAbortListener();
-    this.#lifecycle.removeCloseHook(this.#onClose);
+    this.#deps.lifecycle.removeCloseHook(this.#onClose);
   }
 
   /**
@@ -239,23 +220,23 @@ class LockRequest {
     let isTaken = false;
     let lateGrants = 0;
     let lastError: EraftError | undefined;
-    for (let sentAt = this.#clock.now(); sentAt < deadline; sentAt = this.#clock.now()) {
+    for (let sentAt = this.#deps.clock.now(); sentAt < deadline; sentAt = this.#deps.clock.now()) {
       const result = await this.#trySubmit(
         COMMAND.lock,
         idAndValue,
-        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#timeoutMs)),
+        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs)),
       );
       if (EraftError.is(result)) lastError = result;
       else if (result.logEnd !== undefined) {
         isTaken = true;
         if (!shouldWait) break;
         await this.#waitUntilAvailable(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
-      } else if (result.number > 0 && this.#clock.now() - sentAt < this.#ttlMs / 2) {
+      } else if (result.number > 0 && this.#deps.clock.now() - sentAt < this.#ttlMs / 2) {
         this.#extendValidity(sentAt);
         return result.number;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
         throw this.#unavailableError(
-          `the cluster took ${Math.round(this.#clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
+          `the cluster took ${Math.round(this.#deps.clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
         );
       }
     }
@@ -280,12 +261,12 @@ class LockRequest {
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
-    const timer = this.#clock.after(Math.max(1, Math.ceil(deadline - this.#clock.now())), () => waitController.abort());
+    const timer = this.#deps.clock.after(Math.max(1, Math.ceil(deadline - this.#deps.clock.now())), () => waitController.abort());
     const poll = (key: Uint8Array, kind: number, from: number): Promise<ChangePage> =>
-      this.#changeLog.fetchChanges(
+      this.#deps.changeLog.fetchChanges(
         { ...position, ...resolveRange({ gte: key, lte: key }), ...WAITER_POLL, kinds: 1 << kind, position: from },
         // The request's deadline is a little later than the timer above, so that the timer normally ends the wait.
-        Math.min(deadline + POLL_MS_MAX / 5, this.#clock.now() + POLL_MS_MAX),
+        Math.min(deadline + POLL_MS_MAX / 5, this.#deps.clock.now() + POLL_MS_MAX),
         waitController.signal,
       );
     try {
@@ -312,11 +293,11 @@ class LockRequest {
   async #trySubmit(kind: number, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
     const { signal } = this.#ended;
     try {
-      return await this.#changeLog.submitCommand(createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
+      return await this.#deps.changeLog.submitCommand(createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
-      await this.#changeLog.sleepWithJitter(Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#clock.now()) / 4)));
+      await this.#deps.changeLog.sleepWithJitter(Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)));
       return error;
     }
   }
@@ -328,7 +309,7 @@ class LockRequest {
   #extendValidity(sentAt: number): void {
     this.#ended.signal.throwIfAborted();
     const scheduleAt = (fraction: number, callback: () => void): Timer =>
-      this.#clock.after(Math.max(1, sentAt + fraction * this.#ttlMs - this.#clock.now()), callback);
+      this.#deps.clock.after(Math.max(1, sentAt + fraction * this.#ttlMs - this.#deps.clock.now()), callback);
     this.#validUntil = sentAt + VALID_FRACTION * this.#ttlMs;
     for (const timer of this.#timers) timer.cancel();
     this.#timers = [
@@ -339,7 +320,7 @@ class LockRequest {
 
   async #renew(): Promise<void> {
     for (;;) {
-      const sentAt = this.#clock.now();
+      const sentAt = this.#deps.clock.now();
       const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
       if (EraftError.is(result)) continue;
       // `number` is the fencing token, or zero if this request no longer holds the lock.
@@ -358,7 +339,7 @@ class LockRequest {
     const release = (): Promise<void> => this.#end(lostError(this.#name, 'was released'));
     const lost = (): AbortSignal => {
       // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.
-      if (this.#clock.now() >= this.#validUntil) this.#expire();
+      if (this.#deps.clock.now() >= this.#validUntil) this.#expire();
       return this.#ended.signal;
     };
     return {
@@ -379,11 +360,11 @@ class LockRequest {
     if (!this.#ended.signal.aborted) {
       this.#removeTimersAndListeners();
       const unlock = createCommand(COMMAND.unlock, this.#name, this.#id);
-      const timeoutMs = Math.min(this.#timeoutMs, this.#ttlMs);
+      const timeoutMs = Math.min(this.#deps.timeoutMs, this.#ttlMs);
       // A failed acquisition gets no exemption from the queue's limits, or retries on a stalled shard would fill it.
       const result = hasAcquireFailed
-        ? this.#changeLog.submitCommand(unlock, this.#clock.now() + timeoutMs)
-        : this.#changeLog.queueCommand(unlock, timeoutMs);
+        ? this.#deps.changeLog.submitCommand(unlock, this.#deps.clock.now() + timeoutMs)
+        : this.#deps.changeLog.queueCommand(unlock, timeoutMs);
       this.#unlockResult = result.catch(() => undefined);
       // The abort listeners run before the unlock command is sent, because the command stays queued until the end
       // of this event-loop iteration.

@@ -19,9 +19,10 @@ import {
   shardIndexOf,
   shardIndexOfText,
 } from '../proto/shard-map.js';
-import { abortError, Call, type PendingCalls } from './call.js';
+import { abortError, type PendingCalls, type Call } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
 import { readTimeoutError } from './reads/call.js';
+import { WaitingCall } from './waiting-call.js';
 
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
 export interface Shard extends KeyRange {
@@ -153,7 +154,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         return;
       }
       const timeoutError = (): EraftError => readTimeoutError(description, this.#channel.causeOfDelay(this.#lastError));
-      const waiter = new RefreshWaiter(deadline, resolve, reject, this.#waiters, timeoutError);
+      const withdraw = (): undefined => void this.#waiters.delete(waiter);
+      const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError, resolve);
       this.#waiters.set(waiter, shard);
       this.#pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
@@ -226,29 +228,6 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
 
   onEnded(): void {
     this.#backoff.cancel();
-  }
-}
-
-/** A scan that hit a stale route and waits for a newer shard map. */
-class RefreshWaiter extends Call {
-  readonly #waiters: Map<Call, unknown>;
-  readonly timeoutError: () => EraftError;
-
-  constructor(
-    deadline: number,
-    resolve: () => void,
-    reject: (error: unknown) => void,
-    waiters: Map<Call, unknown>,
-    timeoutError: () => EraftError,
-  ) {
-    super(deadline, reject, resolve);
-    this.#waiters = waiters;
-    this.timeoutError = timeoutError;
-  }
-
-  /** Called when the wait times out or is cancelled. */
-  withdraw(): undefined {
-    this.#waiters.delete(this);
   }
 }
 

@@ -1,5 +1,7 @@
 // Errors for keys, values and batches that violate a size limit.
 import { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+import { assertBytes, byteLength, type Bytes } from '../base/bytes.js';
 
 export function keyEmpty(): EraftError {
   return new EraftError('ERAFT_KEY_EMPTY', 'the key is empty');
@@ -27,4 +29,12 @@ export function batchTooLarge(size: number, sizeMax: number, unit: 'bytes' | 'co
 export function tooManyRanges(count: number, countMax: number): EraftError {
   const message = `the transaction checks ${count} ranges, but the limit is ${countMax} (transactionRangesMax); use fewer, wider ranges`;
   return new EraftError('ERAFT_BATCH_TOO_LARGE', message);
+}
+
+/** @throws TypeError, ERAFT_KEY_EMPTY or ERAFT_KEY_TOO_LARGE */
+export function validateKey(key: Bytes): void {
+  assertBytes(key, 'key');
+  const bytes = byteLength(key);
+  if (bytes === 0) throw keyEmpty();
+  if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
 }

@@ -1,8 +1,7 @@
 // Implements `Store.serve`. ts/server and its dependencies are imported lazily, so programs that do not serve never
 // load them.
 import { systemClock, type Timer } from '../base/clock.js';
-import { EraftError } from '../base/errors.js';
-import { assertKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions, throwConfigError } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/kv-node.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits, validateServerLimits } from '../server/limits.js';
@@ -12,7 +11,7 @@ import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import { type Protection, validateExposure } from '../transport/exposure.js';
-import { keepAlive } from './keep-alive.js';
+import { keepAlive } from '../base/keep-alive.js';
 
 /** Options for {@link Store.serve}. */
 export interface ServeOptions {
@@ -237,6 +236,3 @@ function validateListenAddress(address: string, options: ServeOptions, { shared,
     );
 }
 
-function throwConfigError(message: string): never {
-  throw new EraftError('ERAFT_CONFIG', message);
-}

@@ -5,21 +5,19 @@
 // worker/worker-host.ts (where the node runs), serve.ts (serving other processes) and shared/shared-directory.ts
 // (several processes on one directory).
 import { EventEmitter } from 'node:events';
-import { assertBytes, type Bytes, byteLength, type OwnedBytes } from '../base/bytes.js';
+import { type Bytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { LIMITS } from '../base/limits.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
-import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { validateFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/cached-reads.js';
-import { keyEmpty, keyTooLarge } from '../client/size-errors.js';
+import { validateKey } from '../client/size-errors.js';
 import type { KvNodeOptions } from '../kv/kv-node.js';
 import { validateReadLeaseOption } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { keepAliveUntil } from './keep-alive.js';
+import { keepAliveUntil } from '../base/keep-alive.js';
 import { LocalHost, type NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
@@ -308,10 +306,7 @@ export class Store extends KeyValueClient {
    * const value = cached === null ? await store.get('user/1') : cached;
    */
   getCached(key: Bytes): OwnedBytes | undefined | null {
-    assertBytes(key, 'key');
-    const bytes = byteLength(key);
-    if (bytes === 0) throw keyEmpty();
-    if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
+    validateKey(key);
     if (this.#isClosed) throw closedError();
     return this.#host.getCached(key);
   }

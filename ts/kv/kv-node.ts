@@ -2,7 +2,6 @@ import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
 import { type CpuMonitor, systemCpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
-import { clearInterval, setInterval } from '../base/timers.js';
 import type { BusyPoller } from '../multiraft/busy-poll.js';
 import { MultiRaft } from '../multiraft/multi-raft.js';
 import { StorageSnapshotFiles } from '../multiraft/snapshot/storage-files.js';
@@ -28,6 +27,7 @@ import { type KvNodeEvents, KvService } from './service.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
 import { VitalSigns } from './status/vital-signs.js';
+import { keepAlive } from '../base/keep-alive.js';
 
 export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';
@@ -38,8 +38,6 @@ export type { KvNodeEvents } from './service.js';
  * leader to respond to the requests that were queued meanwhile.
  */
 const ELECTION_TIMEOUTS_MAX = 2;
-/** An arbitrary long interval for a timer whose only purpose is to keep the process running. */
-const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 
 /**
  * A key-value node. Owns the storage engine, the peer network, the Raft groups (`MultiRaft`) and the request handling
@@ -186,9 +184,9 @@ export class KvNode {
   ready(timeoutMs?: number): Promise<void> {
     return new Promise((resolve, reject) => {
       // A pending call keeps the process running.
-      const keepAlive = setInterval(() => undefined, KEEP_ALIVE_INTERVAL_MS);
+      const releaseKeepAlive = keepAlive();
       const settle = (error: EraftError | null): void => {
-        clearInterval(keepAlive);
+        releaseKeepAlive();
         this.#readyWaiters.delete(settle);
         unsubscribe();
         this.events.off('failed', settle);

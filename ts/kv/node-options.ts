@@ -45,6 +45,7 @@ import type { AccessPolicy } from './auth/access-control.js';
 import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
 import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
+import { withoutUndefined } from '../base/objects.js';
 
 const INFLIGHT_BATCHES_MAX = 256;
 
@@ -358,6 +359,3 @@ function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): 
   }
 }
 
-function withoutUndefined<T extends object>(values: T): Partial<T> {
-  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>;
-}

@@ -24,7 +24,7 @@
 // - ts/kv/events: the cluster's event log.
 // - ts/kv/status: status and metrics.
 import type { EventEmitter } from 'node:events';
-import { type Bytes, copyBytes, toLatin1 } from '../base/bytes.js';
+import { type Bytes, keyText } from '../base/bytes.js';
 import { type Clock, withErrorHandler } from '../base/clock.js';
 import { CPU_SAMPLE_INTERVAL_MS, type CpuMonitor } from '../base/cpu-monitor.js';
 import { ERRORS, EraftError } from '../base/errors.js';
@@ -155,6 +155,7 @@ export class KvService implements MultiRaftService {
   /** Creates Raft snapshots on request. */
   readonly snapshots: SnapshotHandler;
   readonly eventLog: EventLog;
+  readonly backupSource: BackupSource;
   readonly cachedReads: CachedReads;
   readonly readRoutes: ReadRoutePublisher;
   readonly #deps: KvServiceDeps;
@@ -178,7 +179,6 @@ export class KvService implements MultiRaftService {
   readonly #snapshotParticipant: SnapshotParticipant;
   readonly #crossShardSnapshots: CrossShardSnapshotHandler;
   readonly #localShards: LocalShards;
-  readonly #backupSource: BackupSource;
   readonly #continuousBackup: ContinuousBackup;
   readonly #placement: PlacementHandler;
   readonly #statusCollector: StatusCollector;
@@ -272,8 +272,8 @@ export class KvService implements MultiRaftService {
     this.access = users.access;
     this.snapshots = snapshots;
     const backupDeps = { cluster, stateMachine, clock, wallClocks, random, client, userStore };
-    this.#backupSource = new BackupSource(backupDeps, snapshots, coordinator);
-    const backups = new BackupHandler({ cluster, clock, forwarder }, this.#backupSource);
+    this.backupSource = new BackupSource(backupDeps, snapshots, coordinator);
+    const backups = new BackupHandler({ cluster, clock, forwarder }, this.backupSource);
     const continuousBackup = this.#createContinuousBackup(logger);
     this.#continuousBackup = continuousBackup;
     const compactions = new CompactionHandler({ cluster, clock, client, snapshots });
@@ -352,11 +352,7 @@ export class KvService implements MultiRaftService {
    * @param shouldRetry - Called while a leader is unavailable, to decide whether to try again.
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
-    return this.#backupSource.streamAll(shouldRetry);
-  }
-
-  get backupSource(): BackupSource {
-    return this.#backupSource;
+    return this.backupSource.streamAll(shouldRetry);
   }
 
   /**
@@ -429,7 +425,7 @@ export class KvService implements MultiRaftService {
   /** Returns whether the shard of `key` has no known leader. Always false before the first split. */
   isShardLeaderless(key: Bytes): boolean {
     const { shardMap } = this.#cluster;
-    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
+    return shardMap.shards.length > 1 && shardMap.shardOf(keyText(key))?.leader === 0;
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */
@@ -731,7 +727,7 @@ export class KvService implements MultiRaftService {
     const { random, openBackupTarget } = this.#settings;
     return new ContinuousBackup({
       cluster,
-      source: this.#backupSource,
+      source: this.backupSource,
       clock: this.#clock,
       // One clock that is far ahead must not make backups expire.
       unixMs: () => wallClocks.now().earliest,

@@ -222,6 +222,6 @@ function requireHex(value: unknown, count: number, name: string): string {
   return throwBadRequest(`${name} must be ${count} hexadecimal digits`);
 }
 
-function throwBadRequest(message: string): never {
+export function throwBadRequest(message: string): never {
   throw new EraftError('ERAFT_BAD_REQUEST', message);
 }

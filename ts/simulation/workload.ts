@@ -5,6 +5,7 @@ import { COMMAND_ID_BYTES } from './options.js';
 import type { Oracle } from './oracle.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
+import { sleep } from '../base/clock.js';
 
 const CALLERS_PER_NODE = 2;
 const CONCURRENT_PROPOSALS_MAX = 3;
@@ -46,7 +47,7 @@ export class Workload {
   async #runCaller(runtime: StateMachineRuntime, clock: ProcessClock): Promise<void> {
     const { prng } = this.#world;
     for (;;) {
-      await new Promise<void>((resolve) => clock.after(prng.exponential(THINK_TIME_MS), resolve));
+      await sleep(clock, prng.exponential(THINK_TIME_MS));
       if (this.isStopped) return;
       if (this.#nextQuery !== undefined && prng.chance(0.3)) await this.#query(runtime, this.#nextQuery());
       else

@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
-import { abortError, Call, PendingCalls } from '../client/call.js';
+import { abortError, PendingCalls } from '../client/call.js';
+import { WaitingCall } from '../client/waiting-call.js';
 
 export interface WaitOptions {
   readonly deadline: number;
@@ -11,26 +12,6 @@ export interface WaitOptions {
   readonly outcome: Outcome | undefined;
 }
 
-class Waiter extends Call {
-  readonly #onWithdraw: () => Outcome | undefined;
-
-  constructor(deadline: number, reject: (error: unknown) => void, onWithdraw: () => Outcome | undefined) {
-    super(deadline, reject);
-    this.#onWithdraw = onWithdraw;
-  }
-
-  /** Called when the wait times out or is cancelled. Unregisters the waiter, and returns the outcome for its error. */
-  withdraw(): Outcome | undefined {
-    return this.#onWithdraw();
-  }
-
-  timeoutError(outcome: Outcome | undefined): EraftError {
-    const reason = 'the local state machine did not catch up in time';
-    if (outcome === undefined) return new EraftError('ERAFT_READ_TIMEOUT', `the query timed out: ${reason}`);
-    return new EraftError('ERAFT_TIMEOUT', `the command is committed, but its result is not available: ${reason}`);
-  }
-}
-
 /**
  * Tracks the calls that wait until the local state machine has applied a given position, which is the number of a
  * command batch in the journal (journal-store.ts).
@@ -39,7 +20,7 @@ export class ApplyWaiters {
   readonly #hasApplied: (position: number) => boolean;
   /** Enforces the waiters' deadlines and abort signals. */
   readonly #pending: PendingCalls;
-  #waiters = new Map<Waiter, { readonly position: number; readonly resume: () => void }>();
+  #waiters = new Map<WaitingCall, { readonly position: number; readonly resume: () => void }>();
   /** Set by `rejectAll`. Creates the error for later calls. */
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
 
@@ -55,10 +36,11 @@ export class ApplyWaiters {
       if (this.#createRejection !== null) throw this.#createRejection(outcome);
       if (signal?.aborted) throw abortError(signal, outcome);
       if (this.#hasApplied(position)) return resolve(callback());
-      const waiter: Waiter = new Waiter(deadline, reject, () => {
-        this.#waiters.delete(waiter);
-        return outcome;
-      });
+      const withdraw = (): Outcome | undefined => {
+ this.#waiters.delete(waiter);
+ return outcome;
+ };
+ const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError);
       this.#waiters.set(waiter, { position, resume: () => resolve(callback()) });
       this.#pending.add(waiter, signal);
     });
@@ -86,4 +68,10 @@ export class ApplyWaiters {
     this.#createRejection ??= createError;
     this.#pending.cancelAll(createError);
   }
+}
+
+function timeoutError(outcome: Outcome | undefined): EraftError {
+  const reason = 'the local state machine did not catch up in time';
+  if (outcome === undefined) return new EraftError('ERAFT_READ_TIMEOUT', `the query timed out: ${reason}`);
+  return new EraftError('ERAFT_TIMEOUT', `the command is committed, but its result is not available: ${reason}`);
 }

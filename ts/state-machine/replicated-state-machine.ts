@@ -10,7 +10,7 @@ import type { Cluster } from '../client/admin/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
 import { CALL_DEFAULTS } from '../client/key-value-client.js';
 import { TIMEOUT_MS_MAX, validateInteger, validateTimeout } from '../client/options.js';
-import { keepAliveUntil } from '../embed/keep-alive.js';
+import { keepAliveUntil } from '../base/keep-alive.js';
 import { type NodeOptions, toKvNodeOptions, validateNodeOptions } from '../embed/options.js';
 import { type RecoverOptions, recover } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';

@@ -1,6 +1,5 @@
 // The public TLS options and their validation.
-import { EraftError } from '../base/errors.js';
-import { assertKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions, throwConfigError } from '../base/known-options.js';
 
 /**
  * PEM data, or the path of a PEM file. A string is treated as a path unless it contains `-----`. Files are reloaded
@@ -92,6 +91,3 @@ export function validateTlsOptions(apiName: string, tls: TlsOptions, hasPeers: b
     throwConfigError('TLS cannot be optional while client certificates are required: remove one of the two options');
 }
 
-function throwConfigError(message: string): never {
-  throw new EraftError('ERAFT_CONFIG', message);
-}

@@ -20,9 +20,11 @@ import type { ShardInfo } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
 import type { Lock } from '../../client/key-value.js';
 import { UsageError } from '../exit.js';
-import { unlessAborted } from './interrupts.js';
 import { keyAt } from './keys.js';
 import { type BenchPlan, isYcsb } from './plan.js';
+import { unlessAborted } from '../../client/abort.js';
+import { keyText, fromLatin1 } from '../../base/bytes.js';
+import { contains } from '../../base/key-range.js';
 
 const FORMAT = 'eraft bench 1';
 const LOCK_TTL_MS = 5_000;
@@ -53,18 +55,15 @@ interface DatasetRecord {
   readonly isKept: boolean;
 }
 
-const toBytes = (binary: string): Buffer => Buffer.from(binary, 'latin1');
-const toBinary = (bytes: Uint8Array | string): string => Buffer.from(bytes).toString('latin1');
-
 export const cleanupCommand = (prefix: string): string =>
   `eraft bench cleanup --prefix '${prefix.replaceAll("'", "'\\''")}'`;
 
 /** Returns a prefix for each shard, such that all keys with that prefix are in the shard. Each ends with `prefix`. */
 function prefixesInShards(prefix: string, shards: readonly ShardInfo[]): string[] {
   return shards.flatMap((shard) => {
-    const [start, end] = [toBinary(shard.start), shard.end && toBinary(shard.end)];
-    const fits = (each: string) => each >= start && (end === undefined || (each < end && !end.startsWith(each)));
-    return [prefix, ...['', '!', '\0'].map((separator) => start + separator + prefix)].find(fits) ?? [];
+    const range = { first: keyText(shard.start), end: keyText(shard.end ?? '') };
+    const fits = (each: string) => contains(range, each) && !range.end.startsWith(each);
+    return [prefix, ...['', '!', '\0'].map((separator) => range.first + separator + prefix)].find(fits) ?? [];
   });
 }
 
@@ -104,7 +103,7 @@ export class Dataset {
   }
 
   get prefixes(): Uint8Array[] {
-    return this.#record?.prefixes.map(toBytes) ?? [];
+    return this.#record?.prefixes.map(fromLatin1) ?? [];
   }
 
   /** Waits for the lock, and reads the records of earlier runs. */
@@ -115,7 +114,7 @@ export class Dataset {
     const options = { prefix: this.#displacedKey(''), skipLocks: true, skipCollections: true, signal };
     for await (const { key, value } of this.#client.scan(options)) {
       const record = this.#parseRecord(value);
-      if (record && toBinary(key) === toBinary(this.#displacedKey(record.owner))) this.#displacedRecords.push(record);
+      if (record && keyText(key) === keyText(this.#displacedKey(record.owner))) this.#displacedRecords.push(record);
     }
   }
 
@@ -153,7 +152,7 @@ export class Dataset {
   /** @throws UsageError if a prefix contains keys that no benchmark has written. */
   async claim(plan: BenchPlan, signal: AbortSignal): Promise<void> {
     if (this.#record !== undefined) return this.#save({ ...this.#record, isKept: plan.keep }, signal);
-    const prefix = toBinary(this.#prefix);
+    const prefix = keyText(this.#prefix);
     const prefixes = plan.spread ? prefixesInShards(prefix, await this.#listShards(signal)) : [prefix];
     await Promise.all([...new Set([prefix, ...prefixes])].map((each) => this.#assertUnused(each, signal)));
     await this.#save({ format: FORMAT, layout: layoutOf(plan), prefixes, isFilled: false, isKept: plan.keep }, signal);
@@ -255,7 +254,7 @@ export class Dataset {
   #parseRecord(value: Uint8Array): DatasetRecord | undefined {
     try {
       const record = JSON.parse(Buffer.from(value).toString()) as DatasetRecord;
-      const isValid = record.format === FORMAT && record.prefixes.every((p) => p.endsWith(toBinary(this.#prefix)));
+      const isValid = record.format === FORMAT && record.prefixes.every((p) => p.endsWith(keyText(this.#prefix)));
       return isValid ? record : undefined;
     } catch {
       return undefined; // The key is another client's, so `claim` refuses the prefix.
@@ -281,10 +280,10 @@ export class Dataset {
   }
 
   async #assertUnused(prefix: string, signal: AbortSignal): Promise<void> {
-    for await (const { key } of this.#client.scan({ prefix: toBytes(prefix), keysOnly: true, limit: 2, signal })) {
-      if (toBinary(key) === toBinary(this.#lockKey)) continue;
+    for await (const { key } of this.#client.scan({ prefix: fromLatin1(prefix), keysOnly: true, limit: 2, signal })) {
+      if (keyText(key) === keyText(this.#lockKey)) continue;
       throw new UsageError(
-        `the prefix ${formatKey(toBytes(prefix))} contains keys that eraft bench did not write`,
+        `the prefix ${formatKey(fromLatin1(prefix))} contains keys that eraft bench did not write`,
         `the key ${formatKey(key)} exists, and no record of a benchmark includes it`,
         OTHER_PREFIX_ADVICE,
       );
@@ -301,7 +300,7 @@ export class Dataset {
   async #deleteKeys(prefix: string, layout: DatasetRecord['layout'], signal: AbortSignal): Promise<void> {
     const { keys, keyBytes, ycsb } = layout;
     const last = ycsb ? '9'.repeat(keyBytes) : keyAt(keys - 1, keyBytes);
-    const range = { gte: toBytes(prefix + keyAt(0, keyBytes)), lte: toBytes(prefix + last) };
+    const range = { gte: fromLatin1(prefix + keyAt(0, keyBytes)), lte: fromLatin1(prefix + last) };
     const isDigit = (byte: number, i: number): boolean => i < prefix.length || (byte >= 0x30 && byte <= 0x39);
     const scan = this.#client.scan({ ...range, keysOnly: true, skipLocks: true, skipCollections: true, signal });
     for await (const page of scan.pages()) {

@@ -1,17 +1,7 @@
 // Handles Ctrl-C and the other stop signals. The first one ends the current phase, and the second one exits at once.
-import { onAbort } from '../../client/abort.js';
 import type { Io } from '../io.js';
 import { exitStatusOfSignal } from '../process-group.js';
 import { stopSignals } from '../signals.js';
-
-/** Settles like `work`, but rejects as soon as `signal` aborts. The work itself continues. */
-export function unlessAborted<R>(work: Promise<R>, signal: AbortSignal): Promise<R> {
-  return new Promise((resolve, reject) => {
-    const removeListener = onAbort(signal, () => reject(signal.reason));
-    if (signal.aborted) reject(signal.reason);
-    work.then(resolve, reject).finally(removeListener);
-  });
-}
 
 /**
  * Runs `action`, and returns its exit code, or that of the signal that interrupted it.

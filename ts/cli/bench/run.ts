@@ -8,7 +8,7 @@ import type { HttpGetOptions } from '../http-get.js';
 import { type Io, write } from '../io.js';
 import { withStatusLine } from '../progress.js';
 import { cleanupCommand, Dataset } from './dataset.js';
-import { unlessAborted, withInterrupts } from './interrupts.js';
+import { withInterrupts } from './interrupts.js';
 import { measureSource } from './measure.js';
 import type { BenchPlan, Sweep } from './plan.js';
 import { type BenchResult, describeLoop, describeSample } from './report.js';
@@ -16,6 +16,7 @@ import { type ClusterDescription, describeCluster, observeServers } from './serv
 import { runSweep } from './sweep.js';
 import { GeneratorThreads } from './threads.js';
 import { judge, type Thresholds } from './thresholds.js';
+import { unlessAborted } from '../../client/abort.js';
 
 const PROGRESS_BAR_WIDTH = 20;
 

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import { Catalog, type Chain } from '../../backup/catalog.js';
 import { openBackupTarget } from '../../backup/location.js';
 import { EraftError } from '../../base/errors.js';
-import { formatBytes, formatCount } from '../../base/format.js';
+import { formatBytes, formatCount, formatTime } from '../../base/format.js';
 import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
 import { formatTable, type Io, write, writeResult } from '../io.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
@@ -24,8 +24,6 @@ interface ChainSummary {
 /** Replaces the default advice, which is about data directories. */
 const DAMAGE_ADVICE =
   '  do:   check the storage. If the newest chain is affected, run eraft backup enable with a new location';
-
-const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 function summarize({ full, increments, point }: Chain): ChainSummary {
   const bytes = increments.reduce((sum, increment) => sum + increment.bytes, full.bytes);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import type { Readable } from 'node:stream';
 import type { Catalog } from '../../backup/catalog.js';
 import { EraftError } from '../../base/errors.js';
-import { formatBytes, formatDuration } from '../../base/format.js';
+import { formatBytes, formatDuration, formatTime } from '../../base/format.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
@@ -28,8 +28,6 @@ export interface Backup {
 const STDIN_PATHS = ['-', '/dev/stdin', '/dev/fd/0'];
 /** A working continuous backup makes restore points at least this often. */
 const POINT_AGE_MAX_MS = 60_000;
-
-const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 export function describePoint({ isFromLocation, timeMs }: Backup): string {
   if (timeMs === undefined) return 'the backup';

@@ -10,6 +10,7 @@ import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
 import type { Batch, ImportSource, Selection } from './source.js';
 import { cannotResume, fingerprint } from './source-server.js';
+import { keyText } from '../../base/bytes.js';
 
 export class FileSource implements ImportSource {
   readonly #open: () => Readable;
@@ -48,7 +49,7 @@ export class FileSource implements ImportSource {
           const entry = this.#parse(text);
           if (entry !== undefined && this.#isSelected(entry)) {
             // The later line must win, but a batch writes its parts last.
-            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyId(entry))) yield this.#takeBatch();
+            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyText(entry.key))) yield this.#takeBatch();
             this.#add(entry);
           }
           if (this.#openPart === undefined) this.#resumableLine = this.#nextLine + 1;
@@ -75,7 +76,7 @@ export class FileSource implements ImportSource {
     if ('value' in entry) this.#entries.push(entry);
     else {
       this.#parts.push(entry);
-      this.#partKeys.add(keyId(entry));
+      this.#partKeys.add(keyText(entry.key));
     }
   }
 
@@ -139,7 +140,7 @@ export class FileSource implements ImportSource {
     const isExpected =
       open === undefined
         ? !next?.part
-        : next?.part === open.part + 1 && next.collection === open.collection && keyId(next) === keyId(open);
+        : next?.part === open.part + 1 && next.collection === open.collection && keyText(next.key) === keyText(open.key);
     if (!isExpected) throw new SyntaxError('a part of a collection is missing before it');
     this.#openPart = next?.more ? next : undefined;
   }
@@ -153,10 +154,6 @@ export class FileSource implements ImportSource {
     if (this.#firstLine > this.#nextLine)
       throw invalidValue('--resume', this.#firstLine, `the input ends at line ${lineCount}`);
   }
-}
-
-function keyId({ key }: Pick<PutEntry, 'key'>): string {
-  return Buffer.from(key).toString('latin1');
 }
 
 function invalidInput(message: string, advice: string): EraftError {

@@ -3,9 +3,8 @@
 // configuration. A node's role (voter or learner) is its role in the meta group, the Raft group that stores the
 // cluster's metadata.
 
-import { assertBytes, type Bytes, byteLength, copyBytes } from '../../base/bytes.js';
+import { type Bytes, copyBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { LIMITS } from '../../base/limits.js';
 import type { ShardCheck } from '../../proto/consistency.js';
 import {
   BACKUP_DEFAULTS,
@@ -45,7 +44,7 @@ import {
 } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
-import { keyEmpty, keyTooLarge } from '../size-errors.js';
+import { validateKey } from '../size-errors.js';
 import { checkShards, type Rebuild, rebuildReplica } from './consistency.js';
 import type { AdminRequests } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
@@ -381,10 +380,7 @@ export class ClusterAdmin implements Cluster {
   }
 
   async split(key: Bytes, options?: ChangeOptions): Promise<Configuration> {
-    assertBytes(key, 'key');
-    const bytes = byteLength(key);
-    if (bytes === 0) throw keyEmpty();
-    if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
+    validateKey(key);
     const { force, ...callOptions } = validateChangeOptions('split', options);
     const base64Key = Buffer.from(copyBytes(key)).toString('base64');
     return await this.#changePlacement({ type: 'split', key: base64Key, force }, callOptions);

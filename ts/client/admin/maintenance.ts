@@ -1,7 +1,7 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import {
   type BackupReply,
   type Compaction,
@@ -163,6 +163,6 @@ export class AdminRequests {
 
   /** Waits between two polls of a job, and keeps the process alive. */
   sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#keepAliveClock.after(ms, resolve));
+    return sleep(this.#keepAliveClock, ms);
   }
 }

@@ -6,7 +6,7 @@
 //          each key that it passed, and their number. If those keys all exist and the range has no more, it is equal.
 // Assumes: `transact` evaluates all conditions atomically, also across shards.
 // Tested:  test/unit/scenarios/callback-transactions.test.ts, and the simulator's history checker.
-import { type Bytes, toLatin1 } from '../../base/bytes.js';
+import { type Bytes, keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { EMPTY_RANGE, type KeyRange } from '../../base/key-range.js';
 import { LIMITS } from '../../base/limits.js';
@@ -22,16 +22,8 @@ export interface ScannedRange {
   count: number;
 }
 
-const NON_ASCII = /[\u0080-\uffff]/;
-
-/** Returns a string that identifies a key and sorts like it. */
-export function keyId(key: Bytes): string {
-  if (typeof key !== 'string') return toLatin1(key);
-  return NON_ASCII.test(key) ? toLatin1(Buffer.from(key)) : key;
-}
-
 export class ReadSet {
-  /** One `revisionIs` condition for each key, by `keyId`. */
+  /** One `revisionIs` condition for each key, by `keyText`. */
   readonly #keys = new Map<string, Command>();
   readonly #ranges: ScannedRange[] = [];
   /** True if a key has changed between two reads, so that validation cannot succeed. */
@@ -47,7 +39,7 @@ export class ReadSet {
 
   /** Records a read. @throws ERAFT_BATCH_TOO_LARGE */
   addKey(key: Bytes, entry: Entry<unknown, Uint8Array> | undefined): void {
-    const id = keyId(key);
+    const id = keyText(key);
     const revision = entry?.revision ?? 0;
     const earlier = this.#keys.get(id);
     if (earlier !== undefined) {

@@ -10,7 +10,7 @@ import { Backoff } from '../../base/backoff.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import { onAbort } from '../abort.js';
+import { unlessAborted } from '../abort.js';
 import { abortError, type ClientLifecycle } from '../call.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames, validateSignal, validateTimeout } from '../options.js';
@@ -88,12 +88,7 @@ export class TransactionRunner {
 
 /** Settles like `result`, or rejects as soon as `signal` aborts. */
 function untilAborted<R>(result: R | PromiseLike<R>, signal: AbortSignal | undefined): R | PromiseLike<R> {
-  if (signal === undefined) return result;
-  return new Promise<R>((resolve, reject) => {
-    if (signal.aborted) reject(signal.reason);
-    const removeAbortListener = onAbort(signal, () => reject(signal.reason));
-    void Promise.resolve(result).then(resolve, reject).finally(removeAbortListener);
-  });
+  return signal === undefined ? result : unlessAborted(result, signal);
 }
 
 /** Commits an attempt, or only validates its reads if the callback threw. Returns false after a conflict. */

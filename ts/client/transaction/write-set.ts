@@ -1,5 +1,5 @@
 // The writes that one attempt of a transaction has buffered, and their effect on the attempt's own reads.
-import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
+import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1, keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { contains, type KeyRange } from '../../base/key-range.js';
@@ -8,7 +8,6 @@ import { assertNoCollection, createEntry } from '../entry.js';
 import { type RetainedBytes, retain } from '../entry-codec.js';
 import type { Entry } from '../key-value.js';
 import type { Command } from '../options.js';
-import { keyId } from './read-set.js';
 
 export type StoredEntry = Entry<RetainedBytes, OwnedBytes>;
 
@@ -18,7 +17,7 @@ export type KeyWrites = readonly Command[];
 export const NO_WRITES: KeyWrites = [];
 
 export class WriteSet {
-  /** By `keyId`. */
+  /** By `keyText`. */
   readonly #writes = new Map<string, KeyWrites>();
 
   get isEmpty(): boolean {
@@ -27,12 +26,12 @@ export class WriteSet {
 
   /** Buffers a put, delete or increment. Its key and value must not be modified afterwards. */
   add(command: Command): void {
-    const id = keyId(command.key);
+    const id = keyText(command.key);
     this.#writes.set(id, replacesEntry(command) ? [command] : [...(this.#writes.get(id) ?? NO_WRITES), command]);
   }
 
   of(key: Bytes): KeyWrites {
-    return this.isEmpty ? NO_WRITES : (this.#writes.get(keyId(key)) ?? NO_WRITES);
+    return this.isEmpty ? NO_WRITES : (this.#writes.get(keyText(key)) ?? NO_WRITES);
   }
 
   /** Returns the written keys of `range`, in ascending order. */

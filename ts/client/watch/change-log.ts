@@ -1,7 +1,7 @@
 // Requests to a shard's change log, the list of its recent changes that every replica keeps. Watches read their events
 // from it, and clients that wait for a distributed lock learn from it that the lock is available.
 import type { OwnedBytes } from '../../base/bytes.js';
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
   ChangeReader,
@@ -138,7 +138,7 @@ export class ChangeLogClient {
 
   /** Waits for a random time between `ms` and twice that. */
   sleepWithJitter(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#keepAliveClock.after(ms * (1 + this.#random()), resolve));
+    return sleep(this.#keepAliveClock, ms * (1 + this.#random()));
   }
 }
 

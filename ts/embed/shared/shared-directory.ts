@@ -25,7 +25,7 @@ import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { SEGMENT_BYTES_MIN } from '../../multiraft/options.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import { keepAlive } from '../keep-alive.js';
+import { keepAlive } from '../../base/keep-alive.js';
 import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
 import type { IpcMessage, OwnerStatus, SerializedError } from './ipc-channel.js';
 import { IpcClient } from './ipc-client.js';

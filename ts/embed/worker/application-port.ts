@@ -1,16 +1,9 @@
 // Flow control for the messages from the worker to the application's thread.
 import type { MessagePort } from 'node:worker_threads';
-import type { Logger } from '../../base/logger.js';
+import { type LogFields, type LogLevel, createLogger } from '../../base/logger.js';
 import type { SendCapacity } from '../../base/send-capacity.js';
 import { FrameBatcher } from './frame-batcher.js';
-import {
-  type FromWorker,
-  type LogFields,
-  type LogLevel,
-  SLOT,
-  UNREAD_BYTES_MAX,
-  UNREAD_MESSAGES_MAX,
-} from './protocol.js';
+import { type FromWorker, SLOT, UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX } from './protocol.js';
 import { serialize } from './serialize.js';
 
 /**
@@ -20,12 +13,7 @@ import { serialize } from './serialize.js';
  */
 export class ApplicationPort {
   readonly frames: FrameBatcher;
-  readonly logger: Logger = {
-    debug: (message, fields) => this.#log('debug', message, fields),
-    info: (message, fields) => this.#log('info', message, fields),
-    warn: (message, fields) => this.#log('warn', message, fields),
-    error: (message, fields) => this.#log('error', message, fields),
-  };
+  readonly logger = createLogger((level, message, fields) => this.#log(level, message, fields));
   readonly #port: Pick<MessagePort, 'postMessage'>;
   readonly #slots: Int32Array;
   readonly #deferredByTopic = new Map<string, FromWorker>();

@@ -7,6 +7,7 @@ import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import type { NodeHandleEvents, NodeState } from '../node-handle.js';
 import type { HostOptions } from '../node-host.js';
 import type { ServeOptions } from '../serve.js';
+import type { LogLevel, LogFields } from '../../base/logger.js';
 
 /** The positions of the counters that the two threads share, in an `Int32Array`. */
 export const SLOT = {
@@ -43,9 +44,6 @@ export type ToWorker =
   | { readonly kind: 'connected'; readonly connectionId: number }
   | { readonly kind: 'drained' }
   | { readonly kind: 'noTraceSubscribers' };
-
-export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
-export type LogFields = Readonly<Record<string, unknown>> | undefined;
 
 export type FromWorker =
   | { readonly kind: 'result'; readonly id: number; readonly value: unknown }

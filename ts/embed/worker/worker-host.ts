@@ -13,7 +13,7 @@ import { closedError } from '../../client/call.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import type { CachedValue } from '../../kv/reads/value-lookup.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
-import { keepAlive } from '../keep-alive.js';
+import { keepAlive } from '../../base/keep-alive.js';
 import type { NodeHandleEvents, NodeState } from '../node-handle.js';
 import type { HostOptions, NodeHost } from '../node-host.js';
 import { isClustered } from '../options.js';

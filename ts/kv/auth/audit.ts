@@ -4,6 +4,7 @@ import type { EraftError } from '../../base/errors.js';
 import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
 import { auditEvent, type NewEvent, type RecordEvent } from '../events/event.js';
 import { LARGE_DELETION_KEYS } from '../events/event-buffer.js';
+import { withoutUndefined } from '../../base/objects.js';
 
 export interface AuditActor {
   readonly user?: string;
@@ -102,6 +103,3 @@ export class AuditLog {
   }
 }
 
-function withoutUndefined(fields: object): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
-}

@@ -1,17 +1,15 @@
 // Reads and writes the user table. It is one JSON value in the meta group (the Raft group that stores the cluster's
 // metadata), under a key that clients cannot address. See native/core/src/store/apply/users.rs.
-import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
-import type { RequestTags } from '../../multiraft/request-tags.js';
+import type { ClusterView } from '../../multiraft/cluster-view.js';
 import { FRAME, FRAME_HEADER_BYTES, META_GROUP } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
-import { copySlice } from '../../proto/table-reader.js';
 import type { StateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
+import { readFromStorage, type StorageReadDeps } from '../storage-read.js';
 
 export interface VersionedUserTable {
   /** The table's version, which grows with each write. Zero if the table has never been written. */
@@ -19,10 +17,8 @@ export interface VersionedUserTable {
   readonly table: UserTable;
 }
 
-interface UserStoreDeps {
+interface UserStoreDeps extends StorageReadDeps {
   readonly cluster: ClusterView;
-  readonly turns: TurnRequests;
-  readonly tags: RequestTags;
   readonly stateMachine: StateMachine;
   readonly logger: Logger;
   readonly client: InternalClient;
@@ -80,25 +76,10 @@ export class UserStore {
    * queues, so that a user cannot delay its own revocation by filling them.
    */
   #scanLocal(keysOnly: boolean, row?: MetaRow): Promise<Uint8Array> {
-    const { cluster, stateMachine, tags, turns } = this.#deps;
+    const { cluster, stateMachine } = this.#deps;
     if (cluster.metaReplica.isDiverged) return Promise.reject(cluster.metaReplica.divergedError());
-    return new Promise((resolve, reject) => {
-      // The tag is a request id: the storage engine's asynchronous response is passed to this callback. Status 0 is
-      // success.
-      const tag = tags.register((status, bytes, start, end) => {
-        if (status === 0) resolve(copySlice(bytes, start, end - start));
-        else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
-      });
-      const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
-      try {
-        stateMachine.scan(META_GROUP, tag, body, 0, body.length);
-        // Have the event loop collect the response.
-        turns.requestTurn();
-      } catch (error) {
-        tags.release(tag);
-        throw error;
-      }
-    });
+    const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
+    return readFromStorage(this.#deps, 'the user table', (tag) => stateMachine.scan(META_GROUP, tag, body, 0, body.length));
   }
 
   #decodeTable(page: Uint8Array): VersionedUserTable {

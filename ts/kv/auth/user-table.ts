@@ -1,18 +1,7 @@
 // The user table, which is stored as one JSON value, and the changes that can be applied to it.
-import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { TimeBounds } from '../../multiraft/peers/wall-clocks.js';
-import {
-  NO_RIGHTS,
-  prefixToBytes,
-  type Rights,
-  type TokenInfo,
-  tokenIdFromHash,
-  type User,
-  type UserChange,
-  validateRights,
-  validateUserName,
-} from '../../proto/users.js';
+import { NO_RIGHTS, prefixToBytes, type Rights, type TokenInfo, tokenIdFromHash, type User, type UserChange, validateRights, validateUserName, throwBadRequest } from '../../proto/users.js';
 
 /** An access token of a user. Only its hash is stored, and its public id is derived from the hash. */
 interface StoredToken extends Omit<TokenInfo, 'id'> {
@@ -171,6 +160,3 @@ function tokensAfterIssue(
   return [...kept, { hash, createdAt: latest, expiresAt: ttlMs === undefined ? null : latest + ttlMs }];
 }
 
-function throwBadRequest(message: string): never {
-  throw new EraftError('ERAFT_BAD_REQUEST', message);
-}

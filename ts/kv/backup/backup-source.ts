@@ -1,4 +1,4 @@
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ALL_KEYS } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
@@ -128,7 +128,7 @@ export class BackupSource {
         pinned.release();
         if (!EraftError.is(error) || !error.retryable || !shouldRetry()) throw error;
       }
-      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
+      await sleep(this.#deps.clock, RETRY_MS);
     }
   }
 
@@ -249,7 +249,7 @@ export class BackupSource {
       } catch (error) {
         if (hasStarted || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
       }
-      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
+      await sleep(this.#deps.clock, RETRY_MS);
     }
   }
 
@@ -305,7 +305,7 @@ export class BackupSource {
           );
         }
       }
-      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
+      await sleep(clock, RETRY_MS);
     }
   }
 

@@ -1,7 +1,7 @@
 // Takes cross-shard snapshots: performs the effects of the state machine in coordinator-state.ts, retries failed
 // attempts, lets concurrent callers share a write barrier, and keeps open snapshots pinned.
 
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import {
@@ -119,7 +119,7 @@ export class SnapshotCoordinator {
         // ERAFT_FRAME_TOO_LARGE means that the list of shards does not fit in a message, so a retry cannot help.
         if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !isWanted()) throw error;
       }
-      await this.#sleep(waitMs);
+      await sleep(this.#clock, waitMs);
     }
   }
 
@@ -180,7 +180,7 @@ export class SnapshotCoordinator {
         // probes.
         for (const { reject } of [...requests, ...this.#queue.splice(0)]) reject(error);
       }
-      await this.#sleep(Math.max(0, this.#nextSnapshotAt - this.#clock.now()));
+      await sleep(this.#clock, Math.max(0, Math.ceil(this.#nextSnapshotAt - this.#clock.now())));
     }
     this.#isRunning = false;
   }
@@ -280,7 +280,4 @@ export class SnapshotCoordinator {
     for (const node of new Set(nodes)) this.#runStep(node, step).catch(() => undefined);
   }
 
-  #sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#clock.after(Math.ceil(ms), resolve));
-  }
 }

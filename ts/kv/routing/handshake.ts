@@ -98,7 +98,7 @@ export class HandshakeHandler {
     validateHello(hello, clusterId);
     pending.reply(welcomeFrame(this.#deps.cluster, hello, this.#deps.inflightBatchesMax));
     // A direct client routes its own requests. Any other client is sent the leader's address.
-    if ((hello.features & FEATURE.direct) === 0n) this.#deps.leaders.sendMetaLeaderHintOnce(pending.requester);
+    if ((hello.features & FEATURE.direct) === 0n) this.#deps.leaders.metaGroupHints.sendHintOnce(pending.requester);
     else this.#deps.router.markDirect(pending.requester);
   }
 

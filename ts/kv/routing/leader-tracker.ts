@@ -5,7 +5,6 @@ import type { ReplicaView } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Network } from '../../transport/network.js';
-import type { Requester } from '../requester.js';
 import type { Counters } from '../status/metrics.js';
 import { LeaderHints, notLeaderError } from './leader-hints.js';
 import { explainNoLeader, explainNoRemoteLeader } from './no-leader.js';
@@ -39,10 +38,6 @@ export class LeaderTracker {
   constructor(deps: LeaderTrackerDeps) {
     this.#deps = deps;
     this.metaGroupHints = this.track(deps.cluster.metaReplica);
-  }
-
-  sendMetaLeaderHintOnce(requester: Requester): void {
-    this.metaGroupHints.sendHintOnce(requester);
   }
 
   track(replica: ReplicaView): LeaderHints {

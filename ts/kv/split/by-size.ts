@@ -1,4 +1,4 @@
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { type MeasureSpanDeps, measureSpan } from '../measure-span.js';
 import type { LoadMeter } from './load-meter.js';
@@ -143,7 +143,7 @@ export class SizeSplitCheck {
     const startedAt = clock.now();
     const span = await measureSpan(this.#deps, this.#group, first, bytes);
     const pauseMs = Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX);
-    await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
+    await sleep(clock, pauseMs);
     return span === undefined ? null : { key: span.lastKey, weight: span.bytes };
   }
 }

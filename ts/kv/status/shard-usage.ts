@@ -1,7 +1,7 @@
 // Reports the key count, size and load of the shards that this node leads. The store keeps no count per shard, and
 // RocksDB's estimates include deleted rows and omit recent ones. The keys are therefore counted in the background, but
 // only while reports are being requested. A report never waits for a count.
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
@@ -111,7 +111,7 @@ export class ShardUsageMonitor {
       this.#queue.delete(count);
       if (hasMore) this.#queue.add(count);
       const pauseMs = Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX);
-      await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
+      await sleep(clock, pauseMs);
     }
     this.#queue.clear();
     this.#isCounting = false;

@@ -1,4 +1,4 @@
-import { clearInterval, setInterval } from '../base/timers.js';
+import { clearInterval, setInterval } from './timers.js';
 
 /** The interval is arbitrary. The timer only has to exist. */
 const KEEP_ALIVE_MS = 60_000;

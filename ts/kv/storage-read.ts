@@ -1,0 +1,29 @@
+import { EraftError } from '../base/errors.js';
+import type { TurnRequests } from '../multiraft/cluster-view.js';
+import type { RequestTags } from '../multiraft/request-tags.js';
+
+export interface StorageReadDeps {
+  readonly turns: TurnRequests;
+  readonly tags: RequestTags;
+}
+
+/**
+ * Calls `start` to begin a read on the storage engine's threads, and resolves with a copy of its response.
+ *
+ * @param subject - Names what is read in the ERAFT_UNAVAILABLE error of a failed read.
+ */
+export function readFromStorage({ tags, turns }: StorageReadDeps, subject: string, start: (tag: number) => void) {
+  return new Promise<Buffer>((resolve, reject) => {
+    const tag = tags.register((status, bytes, from, to) => {
+      if (status === 0) resolve(Buffer.from(bytes.subarray(from, to)));
+      else reject(new EraftError('ERAFT_UNAVAILABLE', `this node cannot read ${subject} at the moment`));
+    });
+    try {
+      start(tag);
+      turns.requestTurn();
+    } catch (error) {
+      tags.release(tag);
+      throw error;
+    }
+  });
+}
