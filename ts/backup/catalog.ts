@@ -4,6 +4,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { formatTime } from '../base/format.js';
 import { toFileError } from './directory-target.js';
 import {
   type BackupDescription,
@@ -18,7 +19,6 @@ import {
 import { OWNER_PREFIX, writeOwnerMarker } from './owner-marker.js';
 import { type Chain, PointIndex, type TimeRange } from './point-index.js';
 import type { BackupTarget } from './target.js';
-import { formatTime } from '../base/format.js';
 
 export type { Chain, RestorePoint, TimeRange };
 

@@ -1,6 +1,6 @@
 // Isolates eraft from exceptions in user-supplied event listeners and loggers.
 import type { EventEmitter } from 'node:events';
-import { type Logger, createLogger } from './logger.js';
+import { createLogger, type Logger } from './logger.js';
 
 /** Emits an event. An exception from a listener is rethrown later as an uncaught exception, not into the caller. */
 export function emitSafely(events: EventEmitter, name: string, ...args: readonly unknown[]): void {

@@ -1,6 +1,7 @@
 // The standard streams and the environment that commands use (replaceable in tests), and helpers for input and output.
 import { realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 
 export interface Io {
@@ -107,4 +108,13 @@ export function resolveRealPath(path: string): string {
   } catch {
     return absolute; // the error is reported when the path is opened
   }
+}
+
+/** Asks on standard error, and returns the first line of standard input without surrounding spaces. */
+export async function prompt({ stdin, stderr }: Io, question: string): Promise<string> {
+  await write(stderr, question);
+  const lines = createInterface({ input: stdin });
+  const { value: answer = '' } = await lines[Symbol.asyncIterator]().next();
+  lines.close();
+  return answer.trim();
 }

@@ -1,6 +1,6 @@
 // Rate-limits repeated log messages, so that a flood of one message does not fill the log and bury its cause.
 import type { Clock, Timer } from '../base/clock.js';
-import type { LogLevel, LogFields } from '../base/logger.js';
+import type { LogFields, LogLevel } from '../base/logger.js';
 
 export const WINDOW_MS = 10_000;
 export const REPEATS_MAX = 100;

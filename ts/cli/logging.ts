@@ -2,7 +2,7 @@
 // except for debug lines and audit lines, which record security-relevant events.
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
-import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER, type LogLevel, createLogger } from '../base/logger.js';
+import { AUDIT_MESSAGE, createLogger, type Logger, type LogLevel, SILENT_LOGGER } from '../base/logger.js';
 import { escapeControls } from './io.js';
 import { LEVELS, LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';

@@ -5,16 +5,13 @@
 // can use its standard streams, but cannot open /dev/tty, and it receives Ctrl-C only if this process forwards it.
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { constants } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { exitStatusOfSignal } from './signals.js';
 import { withInheritedUmask } from './umask.js';
 
 const POLL_MS = 10;
 /** Reads the id of the group, and kills the group when its input ends, as it does even if this process gets SIGKILL. */
 const WATCHDOG_SCRIPT = 'read group || exit; read _; kill -s KILL -- "-$group"';
-
-/** Returns the status that a shell reports for a process that `signal` has ended. */
-export const exitStatusOfSignal = (signal: NodeJS.Signals): number => 128 + constants.signals[signal];
 
 export class ProcessGroup {
   /** The exit status of the child. Rejects with the system error if the child cannot be started. */

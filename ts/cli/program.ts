@@ -2,6 +2,7 @@
 
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
+import type { Run } from './action.js';
 import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
 import { addBackupCommands } from './commands/backup.js';
@@ -41,7 +42,12 @@ Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwis
 /**
  * @param run - Receives the action of the command that was parsed. `runProgram` executes it after parsing has finished.
  */
-export function buildProgram(io: Io, run: (action: CommandAction) => void): Command {
+export function buildProgram(io: Io, select: (action: CommandAction) => void): Command {
+  // Commander passes the command itself as the last argument.
+  const run: Run =
+    (command) =>
+    (...args) =>
+      select(() => Reflect.apply(command, undefined, args.with(-1, io)));
   const program = new Command('eraft')
     .description('A replicated, linearizable key-value store.')
     .version(VERSION, '-V, --version', 'print the version')
@@ -55,31 +61,31 @@ export function buildProgram(io: Io, run: (action: CommandAction) => void): Comm
     })
     .enablePositionalOptions() // options after a command name belong to that command
     .exitOverride();
-  addServeCommand(program, io, run);
-  addClusterCommand(program, io, run);
-  addReadCommands(program, io, run);
-  addWriteCommands(program, io, run);
-  addDeleteCommand(program, io, run);
-  addTtlCommand(program, io, run);
-  addTxnCommand(program, io, run);
-  addLockCommand(program, io, run);
-  addWatchCommand(program, io, run);
-  addStatusCommand(program, io, run);
-  addEventsCommand(program, io, run);
-  addDoctorCommand(program, io, run);
-  addCheckCommand(program, io, run);
-  addNodeCommand(program, io, run);
-  addShardCommand(program, io, run);
-  addCertCommand(program, io, run);
-  addUserCommand(program, io, run);
-  addBackupCommands(program, io, run);
-  addRestoreCommand(program, io, run);
-  addExportCommand(program, io, run);
-  addImportCommand(program, io, run);
-  addRecoverCommand(program, io, run);
-  addInspectCommand(program, io, run);
-  addBenchCommand(program, io, run);
-  addCompletionCommand(program, io, run);
+  addServeCommand(program, run);
+  addClusterCommand(program, run, io.environment);
+  addReadCommands(program, run);
+  addWriteCommands(program, run);
+  addDeleteCommand(program, run);
+  addTtlCommand(program, run);
+  addTxnCommand(program, run);
+  addLockCommand(program, run);
+  addWatchCommand(program, run);
+  addStatusCommand(program, run);
+  addEventsCommand(program, run);
+  addDoctorCommand(program, run);
+  addCheckCommand(program, run);
+  addNodeCommand(program, run);
+  addShardCommand(program, run);
+  addCertCommand(program, run);
+  addUserCommand(program, run);
+  addBackupCommands(program, run);
+  addRestoreCommand(program, run);
+  addExportCommand(program, run);
+  addImportCommand(program, run);
+  addRecoverCommand(program, run);
+  addInspectCommand(program, run);
+  addBenchCommand(program, run);
+  addCompletionCommand(program, run);
   applyCommonSettings(program);
   return program;
 }

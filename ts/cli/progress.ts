@@ -48,23 +48,20 @@ export function runClusterChange<R>(
 
 async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promise<R> {
   const { stderr } = io;
-  let timer: NodeJS.Timeout;
-  let finished = false;
-  const refresh = async (): Promise<void> => {
-    const line = await client.cluster.shards().then(describeProgress, () => 'waiting for a leader');
-    if (finished) return;
-    stderr.write(`${CLEAR_LINE}${`eraft: ${line}`.slice(0, (stderr.columns || 80) - 1)}`);
-    timer = setTimeout(refresh, POLL_INTERVAL_MS);
+  let line = 'waiting for the cluster';
+  let isPolling = false;
+  const poll = async (): Promise<void> => {
+    isPolling = true;
+    line = await client.cluster.shards().then(describeProgress, () => 'waiting for a leader');
+    isPolling = false;
   };
-  if (stderr.isTTY === true) timer = setTimeout(refresh, POLL_INTERVAL_MS);
-  else timer = setTimeout(() => void write(stderr, WAITING_NOTICE), WAITING_NOTICE_AFTER_MS);
-  try {
-    return await work;
-  } finally {
-    finished = true;
-    clearTimeout(timer);
-    if (stderr.isTTY === true) stderr.write(CLEAR_LINE);
-  }
+  const describe = (): string => {
+    if (!isPolling) void poll();
+    return line;
+  };
+  if (stderr.isTTY === true) return await withStatusLine(io, describe, work);
+  const timer = setTimeout(() => void write(stderr, WAITING_NOTICE), WAITING_NOTICE_AFTER_MS);
+  return await work.finally(() => clearTimeout(timer));
 }
 
 /** Shows `describe()` until `work` settles: on one live line of a terminal, and otherwise on a new line now and then. */

@@ -18,16 +18,16 @@ export function resolveSecret(
   if (file === undefined) return token === undefined ? undefined : validateToken(token, flag, lengthMin);
   if (token !== undefined)
     throw new UsageError(`${flag} and ${flag}-file cannot be combined`, 'both specify the token', 'remove one of them');
-  return validateToken(readTokenFile(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
+  return validateToken(readFlagFile(`${flag}-file`, file).trim(), `the content of ${flag}-file`, lengthMin);
 }
 
 /** The error omits the path, in case the user passed the token itself by mistake. */
-function readTokenFile(flag: string, file: string): string {
+export function readFlagFile(flag: string, file: string): string {
   try {
     return readFileSync(file, 'utf8');
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     const reason = code === 'ENOENT' ? 'the file does not exist' : `reading it failed with ${code}`;
-    throw new UsageError(`cannot read the file given by ${flag}-file`, reason, 'specify a readable file');
+    throw new UsageError(`cannot read the file given by ${flag}`, reason, 'specify a readable file');
   }
 }

@@ -2,6 +2,7 @@
 //
 // `nohup` makes a process ignore SIGHUP, but Node.js resets that at startup. However, `nohup` also redirects the output
 // away from the terminal, which can be detected. So a process stops on SIGHUP only if it writes to a terminal.
+import { constants } from 'node:os';
 
 function writesToTerminal(): boolean {
   return process.stdout.isTTY === true || process.stderr.isTTY === true;
@@ -16,3 +17,6 @@ export function stopSignals(): readonly NodeJS.Signals[] {
 export function ignoreSighupIfDetached(): void {
   if (!writesToTerminal()) process.on('SIGHUP', () => undefined);
 }
+
+/** Returns the status that a shell reports for a process that `signal` has ended. */
+export const exitStatusOfSignal = (signal: NodeJS.Signals): number => 128 + constants.signals[signal];

@@ -1,8 +1,8 @@
 // A private directory for a command's temporary files, which is removed even if a signal stops the command.
 import { mkdtempSync, renameSync, rmSync } from 'node:fs';
-import { constants, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { stopSignals } from './signals.js';
+import { exitStatusOfSignal, stopSignals } from './signals.js';
 
 export class TemporaryDirectory {
   #path: string | undefined;
@@ -28,7 +28,7 @@ export class TemporaryDirectory {
     this.remove();
     // Unlike process.exit, the signal does not wait for native threads. It has no effect on process 1 of a container.
     process.kill(process.pid, signal);
-    process.exit(128 + constants.signals[signal]);
+    process.exit(exitStatusOfSignal(signal));
   };
 }
 

@@ -16,8 +16,8 @@
 // This module must not import consensus, storage or native code, so that `eraft/client` loads on any platform. Clocks
 // and random sources are injected, so that tests can run in virtual time.
 import type { EraftError } from '../base/errors.js';
-import type { Leader } from '../proto/connection-frames.js';
 import { LIMITS } from '../base/limits.js';
+import type { Leader } from '../proto/connection-frames.js';
 
 /** The limits of the connected node, as reported in its handshake response. */
 export interface TransportLimits {

@@ -3,7 +3,7 @@ import type { EraftError } from '../base/errors.js';
 import type { SendCapacity } from '../base/send-capacity.js';
 import { setImmediate } from '../base/timers.js';
 import { isNodeFailure } from './channel.js';
-import { type ClientTransport, type TransportEvents, LOCAL_LIMITS } from './client-transport.js';
+import { type ClientTransport, LOCAL_LIMITS, type TransportEvents } from './client-transport.js';
 
 /** The part of a node's key-value service that the transport uses. */
 export interface FrameService {

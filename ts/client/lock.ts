@@ -99,7 +99,8 @@ export class LockClient {
     assertBytes(value, 'value');
     const shouldWait = validateFlag(options.wait ?? true, 'wait');
     const deadline =
-      this.#deps.clock.now() + validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#deps.timeoutMs);
+      this.#deps.clock.now() +
+      validateTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : this.#deps.timeoutMs);
     const signal = validateSignal(options);
     if (signal?.aborted) throw abortError(signal, 'not-applied');
     const request = this.#createRequest(name, ttlMs, signal);
@@ -139,13 +140,11 @@ export class LockClient {
 
   #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockRequest {
     // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
-    const id = Buffer.concat([generateSessionSecret(this.#deps.secretRandom), generateSessionSecret(this.#deps.secretRandom)]);
-    return new LockRequest(this.#deps,
-      id,
-      copyBytes(name),
-      ttlMs,
-      signal,
-    );
+    const id = Buffer.concat([
+      generateSessionSecret(this.#deps.secretRandom),
+      generateSessionSecret(this.#deps.secretRandom),
+    ]);
+    return new LockRequest(this.#deps, id, copyBytes(name), ttlMs, signal);
   }
 }
 
@@ -170,13 +169,7 @@ class LockRequest {
   #timers: readonly Timer[] = [];
   #unlockResult: Promise<unknown> | undefined;
 
-  constructor(
-    deps: LockDeps,
-    id: Uint8Array,
-    name: Uint8Array,
-    ttlMs: number,
-    signal: AbortSignal | undefined,
-  ) {
+  constructor(deps: LockDeps, id: Uint8Array, name: Uint8Array, ttlMs: number, signal: AbortSignal | undefined) {
     this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
@@ -261,7 +254,9 @@ class LockRequest {
   async #waitUntilAvailable(position: ChangeLogPosition, deadline: number): Promise<void> {
     const waitController = new AbortController();
     const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
-    const timer = this.#deps.clock.after(Math.max(1, Math.ceil(deadline - this.#deps.clock.now())), () => waitController.abort());
+    const timer = this.#deps.clock.after(Math.max(1, Math.ceil(deadline - this.#deps.clock.now())), () =>
+      waitController.abort(),
+    );
     const poll = (key: Uint8Array, kind: number, from: number): Promise<ChangePage> =>
       this.#deps.changeLog.fetchChanges(
         { ...position, ...resolveRange({ gte: key, lte: key }), ...WAITER_POLL, kinds: 1 << kind, position: from },
@@ -293,11 +288,17 @@ class LockRequest {
   async #trySubmit(kind: number, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
     const { signal } = this.#ended;
     try {
-      return await this.#deps.changeLog.submitCommand(createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
+      return await this.#deps.changeLog.submitCommand(
+        createCommand(kind, this.#name, value, this.#ttlMs),
+        deadline,
+        signal,
+      );
     } catch (error) {
       if (!isTransientError(error)) throw error;
       // Sleep for at most a quarter of the remaining time, so that there is time to retry.
-      await this.#deps.changeLog.sleepWithJitter(Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)));
+      await this.#deps.changeLog.sleepWithJitter(
+        Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)),
+      );
       return error;
     }
   }

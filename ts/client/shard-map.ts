@@ -19,7 +19,7 @@ import {
   shardIndexOf,
   shardIndexOfText,
 } from '../proto/shard-map.js';
-import { abortError, type PendingCalls, type Call } from './call.js';
+import { abortError, type Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
 import { readTimeoutError } from './reads/call.js';
 import { WaitingCall } from './waiting-call.js';

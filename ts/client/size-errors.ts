@@ -1,7 +1,8 @@
 // Errors for keys, values and batches that violate a size limit.
+
+import { assertBytes, type Bytes, byteLength } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { assertBytes, byteLength, type Bytes } from '../base/bytes.js';
 
 export function keyEmpty(): EraftError {
   return new EraftError('ERAFT_KEY_EMPTY', 'the key is empty');

@@ -1,6 +1,7 @@
 // Implements `Store.serve`. ts/server and its dependencies are imported lazily, so programs that do not serve never
 // load them.
 import { systemClock, type Timer } from '../base/clock.js';
+import { keepAlive } from '../base/keep-alive.js';
 import { assertKnownOptions, throwConfigError } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/kv-node.js';
@@ -11,7 +12,6 @@ import { type TlsOptions, validateTlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import { type Protection, validateExposure } from '../transport/exposure.js';
-import { keepAlive } from '../base/keep-alive.js';
 
 /** Options for {@link Store.serve}. */
 export interface ServeOptions {
@@ -235,4 +235,3 @@ function validateListenAddress(address: string, options: ServeOptions, { shared,
       'a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port',
     );
 }
-

@@ -5,8 +5,9 @@
 // worker/worker-host.ts (where the node runs), serve.ts (serving other processes) and shared/shared-directory.ts
 // (several processes on one directory).
 import { EventEmitter } from 'node:events';
-import { type Bytes, type OwnedBytes } from '../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
+import { keepAliveUntil } from '../base/keep-alive.js';
 import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
 import { KeyValueClient } from '../client/key-value-client.js';
@@ -17,7 +18,6 @@ import type { KvNodeOptions } from '../kv/kv-node.js';
 import { validateReadLeaseOption } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { keepAliveUntil } from '../base/keep-alive.js';
 import { LocalHost, type NodeHost } from './node-host.js';
 import { isClustered, type NodeOptions, validateNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';

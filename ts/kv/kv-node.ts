@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
 import { type CpuMonitor, systemCpuMonitor } from '../base/cpu-monitor.js';
 import { EraftError } from '../base/errors.js';
+import { keepAlive } from '../base/keep-alive.js';
 import type { BusyPoller } from '../multiraft/busy-poll.js';
 import { MultiRaft } from '../multiraft/multi-raft.js';
 import { StorageSnapshotFiles } from '../multiraft/snapshot/storage-files.js';
@@ -27,7 +28,6 @@ import { type KvNodeEvents, KvService } from './service.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { countLocalShards } from './status/shard-list.js';
 import { VitalSigns } from './status/vital-signs.js';
-import { keepAlive } from '../base/keep-alive.js';
 
 export type { JoinRequest, JoinResult } from './data-dir.js';
 export type { Environment, KvNodeOptions } from './node-options.js';

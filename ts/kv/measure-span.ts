@@ -1,5 +1,5 @@
 // Counts the keys and bytes of a shard, one bounded span at a time.
-import { toLatin1, fromLatin1 } from '../base/bytes.js';
+import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { UINT32_MAX } from '../base/limits.js';
 import type { StateMachine } from '../storage/index.js';
 import { readFromStorage, type StorageReadDeps } from './storage-read.js';
@@ -31,5 +31,9 @@ export async function measureSpan(
     deps.stateMachine.measureSize(group, tag, fromLatin1(first), Math.min(bytes, UINT32_MAX)),
   );
   if (result.length === 0) return undefined;
-  return { bytes: Number(result.readBigUInt64LE(0)), keys: result.readUInt32LE(8), lastKey: toLatin1(result.subarray(12)) };
+  return {
+    bytes: Number(result.readBigUInt64LE(0)),
+    keys: result.readUInt32LE(8),
+    lastKey: toLatin1(result.subarray(12)),
+  };
 }

@@ -10,6 +10,7 @@ import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { withoutUndefined } from '../base/objects.js';
 import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
 import { unixMs } from '../base/timers.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
@@ -45,7 +46,6 @@ import type { AccessPolicy } from './auth/access-control.js';
 import type { UserOptions } from './auth/user-handler.js';
 import { computeBootstrapId } from './bootstrap-id.js';
 import type { DataDirOptions, JoinRequest, JoinResult } from './data-dir.js';
-import { withoutUndefined } from '../base/objects.js';
 
 const INFLIGHT_BATCHES_MAX = 256;
 
@@ -358,4 +358,3 @@ function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): 
     );
   }
 }
-

@@ -3,6 +3,7 @@ import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import type { Logger } from '../base/logger.js';
 import type { LeaseMessage } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -43,7 +44,6 @@ import type { ReplicaHandle, ReplicaListener, ReplicaStatus } from './replica-ha
 import { SplitTracker } from './shards/splits.js';
 import type { SnapshotInfo } from './snapshot/files.js';
 import type { SnapshotManager, SnapshotTarget } from './snapshot/manager.js';
-import { META_GROUP } from '../proto/frame.js';
 
 /** Decides in which turn a replica runs. `Scheduler` implements and documents it. */
 export interface ReplicaScheduler {

@@ -1,5 +1,6 @@
 import { EraftError } from '../base/errors.js';
 import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
 import { type AutoSplitRequest, areSameNodes, type Configuration, type PlacementRequest } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
@@ -12,7 +13,6 @@ import { base64ToLatin1Key, checkAutoSplit, checkShardLimit } from './split-rule
 import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, DEFAULT_REPLICATION_FACTOR, type PlacementView } from './view.js';
-import { META_GROUP } from '../proto/frame.js';
 
 export type RequestCallback = (outcome: EraftError | Configuration) => void;
 

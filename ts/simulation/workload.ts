@@ -1,11 +1,11 @@
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
+import { sleep } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import { COMMAND_ID_BYTES } from './options.js';
 import type { Oracle } from './oracle.js';
 import type { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
-import { sleep } from '../base/clock.js';
 
 const CALLERS_PER_NODE = 2;
 const CONCURRENT_PROPOSALS_MAX = 3;

@@ -37,10 +37,10 @@ export class ApplyWaiters {
       if (signal?.aborted) throw abortError(signal, outcome);
       if (this.#hasApplied(position)) return resolve(callback());
       const withdraw = (): Outcome | undefined => {
- this.#waiters.delete(waiter);
- return outcome;
- };
- const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError);
+        this.#waiters.delete(waiter);
+        return outcome;
+      };
+      const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError);
       this.#waiters.set(waiter, { position, resume: () => resolve(callback()) });
       this.#pending.add(waiter, signal);
     });

@@ -90,4 +90,3 @@ export function validateTlsOptions(apiName: string, tls: TlsOptions, hasPeers: b
   if (tls.optional && tls.requireClientCert)
     throwConfigError('TLS cannot be optional while client certificates are required: remove one of the two options');
 }
-

@@ -1,7 +1,6 @@
 // Handles Ctrl-C and the other stop signals. The first one ends the current phase, and the second one exits at once.
 import type { Io } from '../io.js';
-import { exitStatusOfSignal } from '../process-group.js';
-import { stopSignals } from '../signals.js';
+import { exitStatusOfSignal, stopSignals } from '../signals.js';
 
 /**
  * Runs `action`, and returns its exit code, or that of the signal that interrupted it.

@@ -1,6 +1,7 @@
 // The phases of `eraft bench`: connect, claim the prefix, fill it, warm up and measure at each rate, and clean up.
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount } from '../../base/format.js';
+import { unlessAborted } from '../../client/abort.js';
 import { Client } from '../../client/client.js';
 import { explainConnectError } from '../commands/client-options.js';
 import { EXIT } from '../exit.js';
@@ -16,7 +17,6 @@ import { type ClusterDescription, describeCluster, observeServers } from './serv
 import { runSweep } from './sweep.js';
 import { GeneratorThreads } from './threads.js';
 import { judge, type Thresholds } from './thresholds.js';
-import { unlessAborted } from '../../client/abort.js';
 
 const PROGRESS_BAR_WIDTH = 20;
 

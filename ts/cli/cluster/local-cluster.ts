@@ -45,7 +45,7 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   const stopRequested = new Promise<StopReason>((resolve) => {
     requestStop = resolve;
   });
-  listenForSignals(printLine, (signal) => requestStop({ signal }));
+  for (const signal of stopSignals()) process.on(signal, () => requestStop({ signal }));
   const plans = await planNodes(options);
   const nodes = plans.map(
     (nodePlan) =>
@@ -82,6 +82,7 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
       if (typeof shards === 'number') await write(io.stdout, startupBanner(options, plans, leader, shards));
     }
     reason = await stopRequested;
+    if ('signal' in reason) printLine('eraft: stopping the nodes');
   } finally {
     cancellation.abort();
     stoppedCleanly = await Promise.all(nodes.map((node) => node.stop()));
@@ -89,21 +90,6 @@ export async function runCluster(options: LocalClusterOptions, io: Io): Promise<
   if ('startupExitCode' in reason) return reason.startupExitCode;
   printLine('eraft: stopped; the data is kept');
   return stoppedCleanly.every(Boolean) ? EXIT.ok : EXIT.failure;
-}
-
-/**
- * Only the first signal has an effect, because one Ctrl-C can arrive twice: from the terminal, and forwarded by npm.
- */
-function listenForSignals(printLine: (text: string) => void, stop: (signal: string) => void): void {
-  let stopping = false;
-  for (const signal of stopSignals()) {
-    process.on(signal, () => {
-      if (stopping) return;
-      stopping = true;
-      printLine('eraft: stopping the nodes');
-      stop(signal);
-    });
-  }
 }
 
 async function planNodes(options: LocalClusterOptions): Promise<NodePlan[]> {

@@ -4,7 +4,8 @@ import { Catalog, type Chain } from '../../backup/catalog.js';
 import { openBackupTarget } from '../../backup/location.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount, formatTime } from '../../base/format.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { formatTable, type Io, write, writeResult } from '../io.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
 
@@ -110,13 +111,13 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<Ex
   return EXIT.ok;
 }
 
-export function addBackupCatalogCommands(backup: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addBackupCatalogCommands(backup: Command, run: Run): void {
   const addCommand = (name: string, action: typeof list): Command =>
     backup
       .command(name)
       .argument('<location>', 'a directory, or s3://bucket/prefix?endpoint=URL&region=NAME')
       .option('--json', 'print JSON')
-      .action((location: string, flags: CatalogFlags) => run(() => action(location, flags, io)));
+      .action(run(action));
   addCommand('list', list)
     .description('show the times that can be restored from a backup location')
     .option('--points', 'also show every restore point');

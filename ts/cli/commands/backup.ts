@@ -6,11 +6,12 @@ import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import type { Run } from '../action.js';
 import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
-import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { addClientFlags, type ChangeFlags, type ClientFlags, withClient, addClientCommand } from './client-options.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
 import { backupTotals } from './inspect.js';
 
@@ -27,14 +28,10 @@ async function snapshot(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return results.length > 0 && results.every(({ state }) => state === 'done') ? EXIT.ok : EXIT.failure;
 }
 
-interface BackupFlags extends ClientFlags {
-  readonly force?: boolean;
-}
-
 /** The maximum number of download attempts when the transfer is interrupted. */
 const ATTEMPTS_MAX = 5;
 
-async function backup(destination: string, flags: BackupFlags, io: Io): Promise<ExitCode> {
+async function backup(destination: string, flags: ChangeFlags, io: Io): Promise<ExitCode> {
   const target = resolveBackupTarget(destination, flags.force === true, io);
   if (target.kind === 'stream') {
     await withClient(flags, io, (client) => target.write(client.backup()));
@@ -89,10 +86,10 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
   }
 }
 
-export function addBackupCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  addClientFlags(program.command('snapshot').description('take a snapshot on every node and compact the log up to it'))
-    .option('--json', 'print JSON')
-    .action((flags: ClientFlags) => run(() => snapshot(flags, io)));
+export function addBackupCommands(program: Command, run: Run): void {
+  addClientCommand(program, 'snapshot', 'take a snapshot on every node and compact the log up to it').action(
+    run(snapshot),
+  );
   const command = addClientFlags(
     program
       .command('backup')
@@ -104,7 +101,7 @@ export function addBackupCommands(program: Command, io: Io, run: (action: Comman
       'after',
       '\n--timeout limits each wait for data from the cluster, not the duration of the whole backup.',
     )
-    .action((file: string, flags: BackupFlags) => run(() => backup(file, flags, io)));
-  addContinuousBackupCommands(command, io, run);
-  addBackupCatalogCommands(command, io, run);
+    .action(run(backup));
+  addContinuousBackupCommands(command, run);
+  addBackupCatalogCommands(command, run);
 }

@@ -3,6 +3,7 @@
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { Argument, type Command, Option } from 'commander';
+import type { Run } from '../action.js';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
@@ -17,7 +18,7 @@ import {
 import type { BenchResult } from '../bench/report.js';
 import { amountFromOption, latencyLimitFromOption, type Thresholds } from '../bench/thresholds.js';
 import { bytes } from '../config/option-types.js';
-import { type CommandAction, EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
+import { EXIT, type ExitCode, invalidValue, UsageError } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import {
   addClientFlags,
@@ -308,7 +309,7 @@ function rejectMisplacedOptions(command: Command, subcommand: Command): void {
   );
 }
 
-export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addBenchCommand(program: Command, run: Run): void {
   const command = addClientFlags(program.command('bench'))
     .description('benchmark a cluster with keys under its own prefix; exits with 4 if a threshold is not met')
     .addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS]));
@@ -322,7 +323,7 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--min-throughput <amount>', 'threshold for operations per second, or a percentage of the target rate')
     .option('--report <file>', 'also write a self-contained HTML report with charts')
     .option('--json', 'print JSON')
-    .action((workload: Workload, flags: BenchFlags) => run(() => bench(workload, flags, io)));
+    .action(run(bench));
   command.hook('preSubcommand', rejectMisplacedOptions);
   command
     .command('compare')
@@ -332,11 +333,9 @@ export function addBenchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--tolerance <percent>', 'changes up to this size are never a regression', '10')
     .option('--force', 'compare runs even if their loads differ')
     .option('--json', 'print JSON')
-    .action((baseline: string, candidate: string, flags: CompareFlags) =>
-      run(() => compare(baseline, candidate, flags, io)),
-    );
+    .action(run(compare));
   addClientFlags(command.command('cleanup'))
     .description('delete the keys that a benchmark kept or left behind')
     .option(...PREFIX_FLAG)
-    .action((flags: ClientFlags & { prefix: string }) => run(() => cleanup(flags, io)));
+    .action(run(cleanup));
 }

@@ -9,8 +9,9 @@ import { EraftError } from '../../base/errors.js';
 import { findDroppedHosts } from '../../tls/hosts.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
+import type { Run } from '../action.js';
 import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { idArgument, integerArgument } from './client-options.js';
 
@@ -142,7 +143,21 @@ async function saveCertAndKey(dir: string, baseName: string, { cert, key }: Cert
   }
 }
 
-export function addCertCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+function init(hosts: readonly string[], flags: CertFlags, io: Io): Promise<ExitCode> {
+  const requests = hosts.map((host, i) => nodeCertificateRequest(i + 1, [host]));
+  return createCertificates(requests, /* createCa */ true, flags, io);
+}
+
+function addNode(id: string, hosts: readonly string[], flags: CertFlags, io: Io): Promise<ExitCode> {
+  const request = nodeCertificateRequest(idArgument('the node id', id), hosts);
+  return createCertificates([request], /* createCa */ false, flags, io);
+}
+
+function addClient(name: string, flags: CertFlags, io: Io): Promise<ExitCode> {
+  return createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io);
+}
+
+export function addCertCommand(program: Command, run: Run): void {
   const cert = program.command('cert').description('create TLS certificates for nodes and clients');
   const addSubcommand = (name: string, description: string): Command =>
     cert
@@ -152,34 +167,14 @@ export function addCertCommand(program: Command, io: Io, run: (action: CommandAc
       .option('--days <days>', 'validity period of the certificates', '365');
   addSubcommand('init', 'create a certificate authority, and a certificate for each node of a new cluster')
     .argument('<hosts...>', 'the host of each node, in node id order; separate several names of one node with commas')
-    .action((hosts: string[], flags: CertFlags) =>
-      run(() =>
-        createCertificates(
-          hosts.map((host, i) => nodeCertificateRequest(i + 1, [host])),
-          /* createCa */ true,
-          flags,
-          io,
-        ),
-      ),
-    );
+    .action(run(init));
   addSubcommand('node', 'create the certificate of one node')
     .argument('<id>', 'the node id; for a joining node, the highest id that the cluster has ever had plus one')
     .argument('<hosts...>', 'the host names and IP addresses at which the node is reached')
     .option('--force', 'overwrite an existing certificate')
-    .action((id: string, hosts: string[], flags: CertFlags) =>
-      run(() =>
-        createCertificates(
-          [nodeCertificateRequest(idArgument('the node id', id), hosts)],
-          /* createCa */ false,
-          flags,
-          io,
-        ),
-      ),
-    );
+    .action(run(addNode));
   addSubcommand('client', 'create a client certificate')
     .argument('<name>', 'the name of the user that the client authenticates as')
     .option('--force', 'overwrite an existing certificate')
-    .action((name: string, flags: CertFlags) =>
-      run(() => createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io)),
-    );
+    .action(run(addClient));
 }

@@ -2,7 +2,8 @@
 import type { Command } from 'commander';
 import { formatCount, formatIdList } from '../../base/format.js';
 import type { ShardCheck } from '../../client/admin/cluster.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, idArgument, withClient } from './client-options.js';
 
@@ -63,19 +64,19 @@ async function rebuild(shardArgument: string, nodeArgument: string, flags: Check
   return shardCheck.outcome === 'consistent' ? EXIT.ok : EXIT.failure;
 }
 
-export function addCheckCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addCheckCommand(program: Command, run: Run): void {
   addClientFlags(
     program.command('check').description('compare the replicas of every shard; exits with 1 unless all agree'),
   )
     .option('--shard <id>', 'check only this shard')
     .option('--json', 'print JSON')
-    .action((flags: CheckFlags) => run(() => check(flags, io)));
+    .action(run(check));
 }
 
-export function addRebuildCommand(shardCommand: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addRebuildCommand(shardCommand: Command, run: Run): void {
   const description = "replace the data of a diverged replica with the leader's, and keep the old data in a file";
   addClientFlags(shardCommand.command('rebuild <shard> <node>').description(description))
     .option('--from <node>', 'trust this node, which must lead, although no other replica confirms its data')
     .option('--json', 'print JSON')
-    .action((shard: string, node: string, flags: CheckFlags) => run(() => rebuild(shard, node, flags, io)));
+    .action(run(rebuild));
 }

@@ -9,6 +9,7 @@ import type { Client } from '../../client/client.js';
 import type { RangeOptions, ScanOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
+import type { OptionType } from '../config/option-types.js';
 import { invalidValue, UsageError } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import type { Io } from '../io.js';
@@ -285,3 +286,21 @@ function readValueFile(file: string): Uint8Array {
 
 /** The `--force` flag of the commands that change nodes or shards, as arguments for `Command.option`. */
 export const FORCE_FLAG = ['--force', 'make the change even if it reduces fault tolerance'] as const;
+
+export interface ChangeFlags extends ClientFlags {
+  readonly force?: boolean;
+}
+
+/** Adds a command that connects to a cluster and can print JSON. */
+export function addClientCommand(parent: Command, usage: string, description: string, timeoutMs?: number): Command {
+  return addClientFlags(parent.command(usage).description(description), timeoutMs).option('--json', 'print JSON');
+}
+
+/** Parses an argument as an option of `eraft serve` with this type would be parsed. @throws UsageError */
+export function typedArgument(name: string, text: string, type: Pick<OptionType, 'parse'>, advice?: string): unknown {
+  try {
+    return type.parse(text);
+  } catch (error) {
+    throw invalidValue(name, text, `it ${(error as Error).message}`, advice);
+  }
+}

@@ -6,17 +6,19 @@ import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
+import type { Run } from '../action.js';
 import { bytes, choice, integer, type OptionType, readLease } from '../config/option-types.js';
-import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
+import { EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { runClusterChange } from '../progress.js';
 import {
   addClientFlags,
-  type ClientFlags,
+  type ChangeFlags,
   DEFAULT_TIMEOUT_MS,
   FORCE_FLAG,
   integerArgument,
   oddCountArgument,
+  typedArgument,
 } from './client-options.js';
 import { formatConfiguration } from './shard.js';
 
@@ -44,12 +46,9 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   const shards = integerArgument('--shards', flags.shards, 1, SHARDS_MAX);
   const readLeaseMs =
     flags.readLeaseMs === undefined ? undefined : parseReadLease('--read-lease-ms', flags.readLeaseMs);
-  let logLevel: string;
-  try {
-    logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
-  } catch (error) {
-    throw invalidValue('--log-level', flags.logLevel, `it ${(error as Error).message}`);
-  }
+  const logLevel = String(
+    typedArgument('--log-level', flags.logLevel, choice('debug', 'info', 'warn', 'error', 'silent')),
+  );
   const { runCluster } = await import('../cluster/local-cluster.js');
   return runCluster(
     { dataDir: flags.dataDir, nodes, shards, clientPortBase, peerPortBase, redisPortBase, readLeaseMs, logLevel },
@@ -58,11 +57,7 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
 }
 
 function parseReadLease(name: string, value: string): number {
-  try {
-    return Number(readLease.parse(value));
-  } catch (error) {
-    throw invalidValue(name, value, `it ${(error as Error).message}`);
-  }
+  return Number(typedArgument(name, value, readLease));
 }
 
 function parsePortBase(name: string, value: string): number {
@@ -80,13 +75,9 @@ type SettingParser = (value: string, io: Io, force?: boolean) => (client: Client
  */
 function splitLimitSetting(dimension: keyof SplitLimits, optionType: OptionType, advice: string): SettingParser {
   const parseLimit = (value: string): number => {
-    try {
-      const limit = Number(optionType.parse(value));
-      if (!isSplitLimit(limit)) throw new Error('is too large');
-      return limit;
-    } catch (error) {
-      throw invalidValue(`split-${dimension}`, value, `it ${(error as Error).message}`, advice);
-    }
+    const limit = Number(typedArgument(`split-${dimension}`, value, optionType, advice));
+    if (isSplitLimit(limit)) return limit;
+    throw invalidValue(`split-${dimension}`, value, 'it is too large', advice);
   };
   return (value) => {
     const limits = { [dimension]: value === 'off' ? null : parseLimit(value) };
@@ -123,16 +114,24 @@ const SETTINGS = {
     };
   },
 } satisfies Record<string, SettingParser>;
+async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeFlags, io: Io): Promise<ExitCode> {
+  await write(
+    io.stdout,
+    await runClusterChange(flags, io, SETTINGS[setting](value, io, flags.force), DEFAULT_TIMEOUT_MS),
+  );
+  return EXIT.ok;
+}
+
 const READ_LEASE_HELP = `duration of read leases, ${READ_LEASE_RANGE}, or off. ${CLOCK_ASSUMPTION}`;
 const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; read-lease-ms: the ${READ_LEASE_HELP}`;
 
-export function addClusterCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addClusterCommand(program: Command, run: Run, environment: Io['environment']): void {
   const command = program
     .command('cluster')
     .description('run a development cluster on this machine, or change a setting of any cluster (cluster set)')
     .option('--nodes <count>', 'number of nodes (default: 3, or the size of the cluster in the data directory)')
     .option('--shards <count>', 'number of shards; the ranges are even for keys that start with a-z or 0-9', '1')
-    .option('--data-dir <path>', 'directory for the data of all nodes', io.environment.ERAFT_DATA_DIR ?? './eraft-data')
+    .option('--data-dir <path>', 'directory for the data of all nodes', environment.ERAFT_DATA_DIR ?? './eraft-data')
     .option('--client-port-base <port>', 'first of the consecutive client ports; 0 picks free ports', '2460')
     .option('--peer-port-base <port>', 'first of the consecutive peer ports; 0 picks free ports', '2470')
     .option(
@@ -141,17 +140,11 @@ export function addClusterCommand(program: Command, io: Io, run: (action: Comman
     )
     .option('--read-lease-ms <ms>', `initial ${READ_LEASE_HELP}`)
     .option('--log-level <debug|info|warn|error|silent>', 'the lowest level that is logged', 'warn')
-    .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
+    .action(run(cluster));
   addClientFlags(command.command('set'))
     .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
     .argument('<value>')
     .option(...FORCE_FLAG)
     .description('change a setting of a running cluster')
-    .action((setting: keyof typeof SETTINGS, value: string, flags: ClientFlags & { readonly force?: boolean }) =>
-      run(async () => {
-        const apply = SETTINGS[setting](value, io, flags.force);
-        await write(io.stdout, await runClusterChange(flags, io, apply, DEFAULT_TIMEOUT_MS));
-        return EXIT.ok;
-      }),
-    );
+    .action(run(set));
 }

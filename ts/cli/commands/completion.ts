@@ -3,7 +3,8 @@
 // Each script has the same table, from a context such as `eraft cluster set` or `eraft get --consistency` to the words
 // that may follow. It finds the context by following the words of the command line that lead to another entry.
 import { Argument, type Command, type Option } from 'commander';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
 interface Completion {
@@ -139,10 +140,10 @@ async function completion(program: Command, shell: keyof typeof SHELLS, io: Io):
   return EXIT.ok;
 }
 
-export function addCompletionCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addCompletionCommand(program: Command, run: Run): void {
   program
     .command('completion')
     .addArgument(new Argument('<shell>', 'the shell that will load the script').choices(Object.keys(SHELLS)))
     .description('print a shell completion script')
-    .action((shell: keyof typeof SHELLS) => run(() => completion(program, shell, io)));
+    .action(run((shell: keyof typeof SHELLS, _flags: object, io: Io) => completion(program, shell, io)));
 }

@@ -5,10 +5,11 @@ import { parseBackupLocation } from '../../backup/location.js';
 import { formatDuration } from '../../base/format.js';
 import { formatBackupAge, formatPeriod } from '../../doctor/backup.js';
 import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
+import type { Run } from '../action.js';
 import { parseDuration } from '../duration.js';
-import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
-import { addClientFlags, type ClientFlags, withClient } from './client-options.js';
+import { addClientFlags, type ClientFlags, withClient, addClientCommand } from './client-options.js';
 
 interface EnableFlags extends ClientFlags {
   readonly fullEvery?: string;
@@ -20,11 +21,8 @@ const SHARED_DIRECTORY_NOTE =
   'eraft: the leader writes the backups, so every node must see the same directory at this path. eraft doctor reports nodes that do not\n';
 
 function parsePeriod(name: string, text: string | undefined): number | undefined {
-  if (text === undefined) return undefined;
   const advice = 'use a duration such as 12h or 30d';
-  const ms = parseDuration(name, text, advice);
-  if (ms < BACKUP_PERIOD_MS_MIN) throw invalidValue(name, text, 'it must be at least 1s', advice);
-  return ms;
+  return text === undefined ? undefined : parseDuration(name, text, advice, BACKUP_PERIOD_MS_MIN);
 }
 
 async function enable(location: string, flags: EnableFlags, io: Io): Promise<ExitCode> {
@@ -67,7 +65,7 @@ function formatStatus(backup: BackupStatus): string {
   return `${lines.join('\n')}\n`;
 }
 
-export function addContinuousBackupCommands(backup: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addContinuousBackupCommands(backup: Command, run: Run): void {
   // In `eraft backup --endpoints X disable`, the option goes to `backup`. Ignoring it would change another cluster.
   backup.hook('preSubcommand', (_, subcommand) => {
     for (const [name, value] of Object.entries(backup.opts()))
@@ -77,13 +75,11 @@ export function addContinuousBackupCommands(backup: Command, io: Io, run: (actio
     .argument('<location>', 'a directory that all nodes share, or s3://bucket/prefix?endpoint=URL&region=NAME')
     .option('--full-every <duration>', 'the longest time between full backups (default: 1d)')
     .option('--retention <duration>', 'how long restore points are kept (default: 7d)')
-    .action((location: string, flags: EnableFlags) => run(() => enable(location, flags, io)));
+    .action(run(enable));
   addClientFlags(
     backup.command('disable').description('turn continuous backup off, and keep the existing backups'),
-  ).action((flags: ClientFlags) => run(() => disable(flags, io)));
-  addClientFlags(
-    backup.command('status').description('show the state of continuous backup; exit with 1 if it is failing'),
-  )
-    .option('--json', 'print JSON')
-    .action((flags: ClientFlags) => run(() => status(flags, io)));
+  ).action(run(disable));
+  addClientCommand(backup, 'status', 'show the state of continuous backup; exit with 1 if it is failing').action(
+    run(status),
+  );
 }

@@ -1,9 +1,9 @@
 // `eraft delete`: deletes one key, or a range of keys after a confirmation.
-import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, write, writeResultLine } from '../io.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type Io, prompt, write, writeResultLine } from '../io.js';
 import {
   addClientFlags,
   addRangeFlags,
@@ -41,15 +41,6 @@ function validateSelection(key: string | undefined, flags: DeleteFlags): void {
   for (const [flag, value] of bounds) rejectUnsetBound(flag, value, 'delete');
 }
 
-/** Asks a question on the terminal. Any answer but yes declines, and so does the end of the input. */
-async function confirm(question: string, io: Io): Promise<boolean> {
-  await write(io.stderr, `${question} [y/N] `);
-  const lines = createInterface({ input: io.stdin });
-  const { value: answer = '' } = await lines[Symbol.asyncIterator]().next();
-  lines.close();
-  return /^y(es)?$/i.test(answer.trim());
-}
-
 async function reportDeleted(
   result: { count: number; revision?: number },
   flags: DeleteFlags,
@@ -74,7 +65,8 @@ async function deleteRange(flags: DeleteFlags, io: Io): Promise<ExitCode> {
       if (count === 0) return reportDeleted({ count }, flags, io);
       const bounds = boundsOf(flags).map(([flag, value]) => `${flag} ${JSON.stringify(value)}`);
       const keys = `${formatCount(count, 'key')} (${bounds.join(' ') || 'ALL keys'})`;
-      if (!(await confirm(`Delete ${keys} on ${resolveEndpoints(flags, io).join(',')}?`, io))) {
+      const answer = await prompt(io, `Delete ${keys} on ${resolveEndpoints(flags, io).join(',')}? [y/N] `);
+      if (!/^y(es)?$/i.test(answer)) {
         await write(io.stderr, 'eraft: cancelled; nothing was deleted\n');
         return EXIT.failure;
       }
@@ -91,12 +83,12 @@ async function remove(keyText: string | undefined, flags: DeleteFlags, io: Io): 
   return reportDeleted({ revision, count: previous === undefined ? 0 : 1 }, flags, io);
 }
 
-export function addDeleteCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addDeleteCommand(program: Command, run: Run): void {
   addRangeFlags(addClientFlags(program.command('delete').alias('del').argument('[key]')))
     .description('delete a key or a range of keys, and print how many existed')
     .option('--all', 'delete every key')
     .option('-y, --yes', 'delete a range without asking; required without a terminal')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action((key: string | undefined, flags: DeleteFlags) => run(() => remove(key, flags, io)));
+    .action(run(remove));
 }

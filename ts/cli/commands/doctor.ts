@@ -7,11 +7,12 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { describeTlsError } from '../../tls/error-messages.js';
+import type { Run } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io } from '../io.js';
-import { addClientFlags, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
+import { type ClientFlags, resolveConnection, resolveEndpoints, addClientCommand } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 /** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
@@ -109,10 +110,10 @@ async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 
-export function addDoctorCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
-  addClientFlags(
-    program.command('doctor').description('diagnose the cluster and suggest fixes; exits with 1 if it finds a problem'),
-  )
-    .option('--json', 'print JSON')
-    .action((flags: ClientFlags) => run(() => doctor(flags, io)));
+export function addDoctorCommand(program: Command, run: Run): void {
+  addClientCommand(
+    program,
+    'doctor',
+    'diagnose the cluster and suggest fixes; exits with 1 if it finds a problem',
+  ).action(run(doctor));
 }

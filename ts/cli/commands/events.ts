@@ -1,7 +1,8 @@
 // `eraft events`: prints the cluster's event log.
 import type { Command } from 'commander';
 import { EVENT_TYPES, EVENTS_LIMIT, ringOf } from '../../proto/events.js';
-import { type CommandAction, EXIT, type ExitCode, invalidValue } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { formatTable, type Io, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
 
@@ -30,12 +31,12 @@ async function printEvents(flags: EventsFlags, io: Io): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-export function addEventsCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addEventsCommand(program: Command, run: Run): void {
   addClientFlags(program.command('events'))
     .description('print recent elections, crashes, range deletions and other events, newest first')
     .option('--limit <count>', `print at most this many events (default: ${EVENTS_LIMIT.default})`)
     .option('--before <id>', 'print only events with a lower id')
     .option('--type <type>', 'print only events of this type, such as crash or range-deletion')
     .option('--json', 'print JSON')
-    .action((flags: EventsFlags) => run(() => printEvents(flags, io)));
+    .action(run(printEvents));
 }

@@ -3,8 +3,9 @@ import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
+import type { Run } from '../action.js';
 import { commitBackupFile, discardBackupFile } from '../backup-target.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';
 import { Exporter } from '../transfer/exporter.js';
 import { showProgress } from '../transfer/progress.js';
@@ -93,7 +94,8 @@ function writeStdout(exporter: Exporter, io: Io): Promise<void> {
   return io.stdout.isTTY === true ? copy() : showProgress(io, exporter, copy());
 }
 
-async function exportKeys(file: string, flags: ExportFlags, io: Io): Promise<ExitCode> {
+async function exportKeys(argument: string | undefined, flags: ExportFlags, io: Io): Promise<ExitCode> {
+  const file = argument ?? '-';
   if (file === '-' && flags.resume)
     throw new UsageError('--resume needs a file', 'standard output cannot be read back', 'name the file of the export');
   const output = file === '-' ? undefined : resolveOutputFile(file, flags);
@@ -112,7 +114,7 @@ async function exportKeys(file: string, flags: ExportFlags, io: Io): Promise<Exi
   return EXIT.ok;
 }
 
-export function addExportCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addExportCommand(program: Command, run: Run): void {
   const command = program
     .command('export')
     .argument('[file]', 'the output file; by default, standard output')
@@ -122,5 +124,5 @@ export function addExportCommand(program: Command, io: Io, run: (action: Command
     .option('-f, --force', 'overwrite the file if it exists')
     .option('--resume', 'continue an interrupted export; the remaining keys come from a newer snapshot')
     .option('--json', 'print the summary of an export to a file as JSON')
-    .action((file: string | undefined, flags: ExportFlags) => run(() => exportKeys(file ?? '-', flags, io)));
+    .action(run(exportKeys));
 }

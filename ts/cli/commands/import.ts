@@ -6,8 +6,9 @@ import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { KiB } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
+import type { Run } from '../action.js';
 import { ADVICE } from '../error-advice.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { stopSignals } from '../signals.js';
 import { FileSource } from '../transfer/file-source.js';
@@ -45,7 +46,7 @@ async function createSource(
   const prefix = prefixFromOptions(flags);
   const selection = { prefix, resume: flags.resume };
   if (URL_PATTERN.test(name)) {
-    const server = await resolveSourceServer(name, flags, io.environment, resolveTimeout(flags, io, TIMEOUT_MS));
+    const server = resolveSourceServer(name, flags, io.environment, resolveTimeout(flags, io, TIMEOUT_MS));
     const Source =
       server.kind === 'Redis'
         ? (await import('../transfer/redis-source.js')).RedisSource
@@ -112,7 +113,7 @@ async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<Exi
   return EXIT.ok;
 }
 
-export function addImportCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addImportCommand(program: Command, run: Run): void {
   const command = program
     .command('import')
     .argument('<source>', "a file, '-' for standard input, or a redis://, rediss://, etcd:// or etcds:// URL")
@@ -129,5 +130,5 @@ export function addImportCommand(program: Command, io: Io, run: (action: Command
     .option('--source-tls-cert <path>', 'client certificate for Redis or etcd')
     .option('--source-tls-key <path>', 'private key of that client certificate')
     .option('--json', 'print the summary as JSON')
-    .action((source: string, flags: ImportFlags) => run(() => importKeys(source, flags, io)));
+    .action(run(importKeys));
 }

@@ -16,7 +16,8 @@ import type {
   InspectedStoreGroup,
   InspectionResult,
 } from '../../storage/offline-tools.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 
@@ -183,11 +184,7 @@ function formatInspected(result: InspectionResult, path: string): string {
   return `${header}${log}${formatStore(result.store)}${snapshots.join('')}`;
 }
 
-interface InspectFlags {
-  readonly json?: boolean;
-}
-
-async function inspect(path: string, flags: InspectFlags, io: Io): Promise<ExitCode> {
+async function inspect(path: string, flags: { readonly json?: boolean }, io: Io): Promise<ExitCode> {
   const { inspectFiles } = await import('../../storage/offline-tools.js');
   const realPath = resolveRealPath(path);
   const inspected = await inspectFiles(realPath);
@@ -196,12 +193,12 @@ async function inspect(path: string, flags: InspectFlags, io: Io): Promise<ExitC
   return EXIT.ok;
 }
 
-export function addInspectCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addInspectCommand(program: Command, run: Run): void {
   program
     .command('inspect')
     .argument('<path>', 'a snapshot or backup file, a log directory, or a data directory')
     .description('show the contents of a backup, log or data directory, and check it for corruption')
     .option('--json', 'print JSON')
     .addHelpText('after', '\nStop the node first: a directory that is in use may appear to be corrupt.')
-    .action((path: string, flags: InspectFlags) => run(() => inspect(path, flags, io)));
+    .action(run(inspect));
 }

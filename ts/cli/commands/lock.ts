@@ -13,11 +13,12 @@ import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
+import type { Run } from '../action.js';
 import { writeError } from '../colour.js';
-import { type CommandAction, EXIT, invalidValue } from '../exit.js';
+import { EXIT, invalidValue } from '../exit.js';
 import type { Io } from '../io.js';
-import { exitStatusOfSignal, ProcessGroup } from '../process-group.js';
-import { stopSignals } from '../signals.js';
+import { ProcessGroup } from '../process-group.js';
+import { exitStatusOfSignal, stopSignals } from '../signals.js';
 import { addClientFlags, type ClientFlags, integerArgument, keyFromArgument, withClient } from './client-options.js';
 
 interface LockFlags extends ClientFlags {
@@ -139,7 +140,7 @@ async function lock(name: string, [program, ...args]: string[], flags: LockFlags
   return withClient(flags, io, (client) => command.run(client, program, args));
 }
 
-export function addLockCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addLockCommand(program: Command, run: Run): void {
   addClientFlags(program.command('lock'))
     .usage('[options] <name> -- <command...>')
     .argument('<name>', 'the key that stores the lock')
@@ -150,5 +151,5 @@ export function addLockCommand(program: Command, io: Io, run: (action: CommandAc
     .option('--value <value>', "the value of the lock's key while it is held, such as a host name")
     .option('--hex-key', 'parse the name as hexadecimal')
     .addHelpText('after', HELP_FOOTER)
-    .action((name: string, command: string[], flags: LockFlags) => run(() => lock(name, command, flags, io)));
+    .action(run(lock));
 }

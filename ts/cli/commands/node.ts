@@ -3,21 +3,18 @@
 import type { Command } from 'commander';
 import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
-import { type CommandAction, EXIT } from '../exit.js';
-import { formatTable, type Io, write, writeResult } from '../io.js';
+import { type Run, withAction } from '../action.js';
+import { EXIT } from '../exit.js';
+import { formatTable, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import {
-  addClientFlags,
-  type ClientFlags,
+  addClientCommand,
+  type ChangeFlags,
   DEFAULT_TIMEOUT_MS,
   FORCE_FLAG,
   idArgument,
   oddCountArgument,
 } from './client-options.js';
-
-interface NodeFlags extends ClientFlags {
-  readonly force?: boolean;
-}
 
 const REDUCE_VOTERS_ADVICE = 'remove the extra nodes one at a time with eraft node remove --force';
 
@@ -41,7 +38,7 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
   return `${formatTable(rows).join('\n')}\n`;
 }
 
-export function addNodeCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addNodeCommand(program: Command, run: Run): void {
   const nodeCommand = program
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');
@@ -50,7 +47,7 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
    * result, `execute` does the work, and `warning` returns extra text for stderr, given the resulting number of voters.
    */
   type Subcommand = (...args: string[]) => {
-    readonly execute: (client: Client, flags: NodeFlags) => Promise<readonly NodeInfo[]>;
+    readonly execute: (client: Client, flags: ChangeFlags) => Promise<readonly NodeInfo[]>;
     readonly warning?: (voters: number) => string;
   };
   const addSubcommand = (
@@ -58,24 +55,20 @@ export function addNodeCommand(program: Command, io: Io, run: (action: CommandAc
     description: string,
     prepare: Subcommand,
     timeoutMs = DEFAULT_TIMEOUT_MS,
-  ): Command => {
-    const command = addClientFlags(nodeCommand.command(usage).description(description), timeoutMs).option(
-      '--json',
-      'print JSON',
-    );
-    return command.action(() =>
-      run(async () => {
-        const flags = command.opts<NodeFlags>();
-        const { execute, warning } = prepare(...command.args);
+  ): Command =>
+    withAction(
+      addClientCommand(nodeCommand, usage, description, timeoutMs),
+      run,
+      async (args, flags: ChangeFlags, io) => {
+        const { execute, warning } = prepare(...args);
         const nodes = await runClusterChange(flags, io, (client) => execute(client, flags), timeoutMs);
         const voters = nodes.filter(({ role }) => role === 'voter').length;
         const warnings = [warning?.(voters), voters % 2 === 0 ? evenVotersWarning(voters) : ''].join('');
         if (warnings !== '') await write(io.stderr, warnings);
         await writeResult(io, flags, nodes, nodeTable(nodes));
         return EXIT.ok;
-      }),
+      },
     );
-  };
   const list: Subcommand = () => ({ execute: (client) => client.cluster.nodes() });
   const remove: Subcommand = (argument) => {
     const id = idArgument('<id>', argument);

@@ -2,8 +2,9 @@
 import { type Command, Option } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, ReadOptions, ScanOptions } from '../../client/key-value.js';
+import type { Run } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
-import { asUsageError, type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import { asUsageError, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write, writeResultLine } from '../io.js';
 import {
   addClientFlags,
@@ -162,10 +163,10 @@ async function count(flags: ScanFlags, io: Io): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-export function addReadCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addReadCommands(program: Command, run: Run): void {
   addReadFlags(
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
-  ).action((key: string, flags: ReadFlags) => run(() => get(key, flags, io)));
+  ).action(run(get));
   addRangeFlags(addReadFlags(program.command('scan').description('print keys and values, sorted by key')))
     .option('--limit <number>', 'print at most this many entries')
     .option('--reverse', 'scan in descending key order')
@@ -175,7 +176,7 @@ export function addReadCommands(program: Command, io: Io, run: (action: CommandA
     .addOption(
       new Option('--snapshot', 'read all entries from one point-in-time snapshot').conflicts(['page', 'cursor']),
     )
-    .action((flags: ScanFlags) => run(() => scan(flags, io)));
+    .action(run(scan));
   addRangeFlags(
     addClientFlags(program.command('count').description('print the number of keys, or of those in a range')),
   )
@@ -183,5 +184,5 @@ export function addReadCommands(program: Command, io: Io, run: (action: CommandA
     .option('--snapshot', 'count the keys of one point-in-time snapshot')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action((flags: ScanFlags) => run(() => count(flags, io)));
+    .action(run(count));
 }

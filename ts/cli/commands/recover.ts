@@ -1,11 +1,11 @@
 // `eraft recover`: unsafe recovery. After a quorum is permanently lost, it creates a new cluster from the data of one
 // surviving node.
-import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
-import { type Io, resolveRealPath, write } from '../io.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
+import { type Io, prompt, resolveRealPath, write } from '../io.js';
 import { formatKey } from '../shard-table.js';
 
 interface RecoverFlags {
@@ -58,17 +58,14 @@ This creates a new cluster from this data directory:
 
 /** @throws UsageError if stdin is not a terminal. */
 async function promptForConfirmation(io: Io): Promise<boolean> {
-  const input = io.stdin as Io['stdin'] & { readonly isTTY?: boolean };
-  if (input.isTTY !== true) {
+  if (io.stdin.isTTY !== true) {
     throw new UsageError(
       'recovery requires confirmation',
       'standard input is not a terminal, so eraft cannot prompt for it',
       'review the information above (--dry-run shows it without changing anything), then add --yes',
     );
   }
-  await write(io.stderr, '\nType yes to continue: ');
-  for await (const answer of createInterface({ input })) return answer.trim() === 'yes';
-  return false;
+  return (await prompt(io, '\nType yes to continue: ')) === 'yes';
 }
 
 async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
@@ -96,7 +93,7 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
   return oldDataDir !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
 }
 
-export function addRecoverCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addRecoverCommand(program: Command, run: Run): void {
   program
     .command('recover')
     .description('create a new cluster from one node after a quorum is permanently lost (may lose data)')
@@ -106,5 +103,5 @@ export function addRecoverCommand(program: Command, io: Io, run: (action: Comman
     .option('--force', 'recover despite the reported problems; any missing data is lost')
     .option('--json', 'print JSON')
     .addHelpText('after', '\nBefore you run this, read docs/how-to/operate/quorum-loss.md.')
-    .action((flags: RecoverFlags) => run(() => recover(flags, io)));
+    .action(run(recover));
 }

@@ -1,6 +1,7 @@
 // `eraft restore`: restores a backup into the data directory of a new node, or a prefix of it into a running cluster.
 import type { Command } from 'commander';
-import { type CommandAction, type ExitCode, UsageError } from '../exit.js';
+import type { Run } from '../action.js';
+import { type ExitCode, UsageError } from '../exit.js';
 import type { Io } from '../io.js';
 import { type DataDirFlags, restoreIntoDataDir } from '../restore/data-dir.js';
 import { CLUSTER_TIMEOUT_MS, type PrefixFlags, restoreIntoCluster } from '../restore/prefix.js';
@@ -42,7 +43,7 @@ With --data-dir or --config, it creates the data directory for one node of a new
 With --prefix or --all, it writes to a running cluster, and a location needs --at. Run it again to resume it.
 Temporary files go to TMPDIR, which may need space for the backup and for all of its data.`;
 
-export function addRestoreCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addRestoreCommand(program: Command, run: Run): void {
   const command = program
     .command('restore')
     .argument('<source>', "a backup location (a directory or an s3:// URL), a backup file, or '-' for standard input")
@@ -64,7 +65,5 @@ export function addRestoreCommand(program: Command, io: Io, run: (action: Comman
     .option('--merge', 'create and overwrite keys, and keep those that the backup does not have')
     .option('--replace', 'create and overwrite keys, and delete those that the backup does not have')
     .option('--dry-run', 'only count the keys that --merge or --replace would change');
-  addClientFlags(command, CLUSTER_TIMEOUT_MS)
-    .addHelpText('after', HELP)
-    .action((source: string, flags: RestoreFlags) => run(() => restore(source, flags, io)));
+  addClientFlags(command, CLUSTER_TIMEOUT_MS).addHelpText('after', HELP).action(run(restore));
 }

@@ -1,9 +1,10 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
+import type { Run } from '../action.js';
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
 import { flagName, OPTION_SECTIONS, type ServeOption } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
 interface ServeFlags extends Readonly<Record<string, unknown>> {
@@ -44,7 +45,7 @@ function flagOf({ name, type, description, default: defaultValue }: ServeOption)
   return flag;
 }
 
-export function addServeCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addServeCommand(program: Command, run: Run): void {
   const command = program
     .command('serve')
     .description('run one node: a standalone store, or a member of a cluster (--peers)')
@@ -58,5 +59,5 @@ export function addServeCommand(program: Command, io: Io, run: (action: CommandA
     for (const option of options) command.addOption(flagOf(option).helpGroup(`${title}:`));
   }
   command.addHelpText('after', HELP_FOOTER);
-  command.action((flags: ServeFlags) => run(() => serve(flags, io)));
+  command.action(run(serve));
 }

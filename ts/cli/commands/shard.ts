@@ -7,13 +7,14 @@ import type { Command } from 'commander';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
-import { type CommandAction, EXIT } from '../exit.js';
-import { type Io, write, writeResult } from '../io.js';
+import { type Run, withAction } from '../action.js';
+import { EXIT } from '../exit.js';
+import { write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
 import { addRebuildCommand } from './check.js';
 import {
-  addClientFlags,
+  addClientCommand,
   type ClientFlags,
   DEFAULT_TIMEOUT_MS,
   FORCE_FLAG,
@@ -43,7 +44,7 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
   return `${[`configuration ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
 }
 
-export function addShardCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addShardCommand(program: Command, run: Run): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
   /**
    * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the
@@ -55,23 +56,19 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
     description: string,
     prepare: Subcommand,
     timeoutMs = CLUSTER_CHANGE_TIMEOUT_MS,
-  ): Command => {
-    const command = addClientFlags(shardCommand.command(usage).description(description), timeoutMs).option(
-      '--json',
-      'print JSON',
-    );
-    return command.action(() =>
-      run(async () => {
-        const flags = command.opts<ShardFlags>();
-        const configuration = await runClusterChange(flags, io, prepare(flags, command.args), timeoutMs);
+  ): Command =>
+    withAction(
+      addClientCommand(shardCommand, usage, description, timeoutMs),
+      run,
+      async (args, flags: ShardFlags, io) => {
+        const configuration = await runClusterChange(flags, io, prepare(flags, args), timeoutMs);
         const warnings = configuration.shards.flatMap(underReplicationWarning);
         if (warnings.length > 0) await write(io.stderr, warnings.join(''));
         const text = formatConfiguration(configuration, /* isCurrent */ flags.at === undefined);
         await writeResult(io, flags, configurationJson(configuration), text);
         return EXIT.ok;
-      }),
+      },
     );
-  };
   const list: Subcommand = ({ at }) => {
     const configurationNumber = at === undefined ? undefined : integerArgument('--at', at, 1);
     return (client) => client.cluster.shards({ at: configurationNumber });
@@ -113,5 +110,5 @@ export function addShardCommand(program: Command, io: Io, run: (action: CommandA
   addSubcommand('release <shard>', 'return the nodes and the leader of a shard to automatic placement', release).option(
     ...FORCE_FLAG,
   );
-  addRebuildCommand(shardCommand, io, run);
+  addRebuildCommand(shardCommand, run);
 }

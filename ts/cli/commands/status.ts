@@ -12,8 +12,9 @@ import { describeHttpBackends } from '../../doctor/http-backends.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
 import { parseClusterStatus } from '../../proto/status.js';
+import type { Run } from '../action.js';
 import { type Highlights, writeError, writeHighlighted } from '../colour.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io, write } from '../io.js';
 import { formatShardTable, hasLostQuorum } from '../shard-table.js';
@@ -263,9 +264,9 @@ async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return EXIT.failure;
 }
 
-export function addStatusCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addStatusCommand(program: Command, run: Run): void {
   addClientFlags(program.command('status'))
     .description('show the role and replication progress of every node; exits with 1 if a shard is unavailable')
     .option('--json', 'print JSON')
-    .action((flags: ClientFlags) => run(() => status(flags, io)));
+    .action(run(status));
 }

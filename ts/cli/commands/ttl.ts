@@ -1,7 +1,8 @@
 // `eraft ttl`: reads, sets or removes the time to live of a key.
 import type { Command } from 'commander';
+import type { Run } from '../action.js';
 import { parseDuration } from '../duration.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, keyFromArgument, withClient } from './client-options.js';
 import { reportMissingKey } from './reads.js';
@@ -32,12 +33,12 @@ async function ttl(keyText: string, duration: string | undefined, flags: TtlFlag
   return EXIT.ok;
 }
 
-export function addTtlCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addTtlCommand(program: Command, run: Run): void {
   addClientFlags(program.command('ttl'))
     .argument('<key>')
     .argument('[duration]', "the new time to live, such as 500ms, 60s, 5m, 2h or 7d; 'never' removes it")
     .description('print, set or remove the time to live of a key; exit code 4 if it does not exist')
     .option('--json', 'print JSON')
     .option('--hex-key', 'parse the key as hexadecimal')
-    .action((key: string, duration: string | undefined, flags: TtlFlags) => run(() => ttl(key, duration, flags, io)));
+    .action(run(ttl));
 }

@@ -2,7 +2,8 @@
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, readValue, withClient } from './client-options.js';
 import { entryToJson } from './reads.js';
@@ -50,12 +51,12 @@ async function txn(argument: string | undefined, flags: TxnFlags, io: Io): Promi
   return EXIT.notFound;
 }
 
-export function addTxnCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addTxnCommand(program: Command, run: Run): void {
   addClientFlags(program.command('txn'))
     .argument('[json]', 'the transaction (default: standard input)')
     .description('apply several writes atomically if conditions are met; exit code 4 if they are not')
     .option('--file <path>', 'read the transaction from a file')
     .option('--json', 'print JSON')
     .addHelpText('after', `\nThe format is that of POST /v1/transact (docs/reference/http.md):\n\`${EXAMPLE}\``)
-    .action((argument: string | undefined, flags: TxnFlags) => run(() => txn(argument, flags, io)));
+    .action(run(txn));
 }

@@ -2,9 +2,11 @@
 // and whether the user may authenticate with a certificate.
 import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
-import { type CommandAction, EXIT, invalidValue, UsageError } from '../exit.js';
-import { formatTable, type Io, write, writeResult } from '../io.js';
-import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
+import { type Run, withAction } from '../action.js';
+import { parseDuration } from '../duration.js';
+import { EXIT, UsageError } from '../exit.js';
+import { formatTable, write, writeResult } from '../io.js';
+import { addClientCommand, type ClientFlags, integerArgument, withClient } from './client-options.js';
 
 /** For each quota, its flag and the description of its unit. */
 const QUOTA_FLAGS = {
@@ -13,7 +15,6 @@ const QUOTA_FLAGS = {
   connections: ['--connections', 'connections'],
   watches: ['--watches', 'watches and subscriptions'],
 } as const;
-const UNIT_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 const EXPIRES_OPTION = [
   '--expires <time>',
   'lifetime of the token, such as 90d, 12h, 5m or 30s (default: it never expires)',
@@ -77,14 +78,9 @@ function parseRights(flags: UserFlags): Rights {
  * (`--retire`).
  */
 function parseTokenTimes({ expires, retire }: UserFlags): TokenTimes {
-  const parseDuration = (flag: string, text: string | undefined, min: number): number | undefined => {
-    if (text === undefined) return undefined;
-    const [, count, unit = ''] = /^(\d{1,4})([smhd])$/.exec(text) ?? [];
-    if (Number(count) >= min) return Number(count) * (UNIT_MS[unit] ?? 0);
-    const reason = `it must be a number from ${min} to 9999 with a unit`;
-    throw invalidValue(flag, text, reason, 'use a duration such as 90d, 12h, 5m or 30s');
-  };
-  return { ttlMs: parseDuration('--expires', expires, 1), retireMs: parseDuration('--retire', retire, 0) };
+  const parse = (flag: string, text: string | undefined, minMs: number): number | undefined =>
+    text === undefined ? undefined : parseDuration(flag, text, 'use a duration such as 90d, 12h, 5m or 30s', minMs);
+  return { ttlMs: parse('--expires', expires, 1), retireMs: parse('--retire', retire, 0) };
 }
 
 function formatToken({ id, expiresAt }: TokenInfo): string {
@@ -166,24 +162,20 @@ const confirm: Subcommand = () => (users) =>
   users.confirm().then(() => successOutput('all nodes have the latest users'));
 const whoami: Subcommand = () => (users) => users.whoami().then(whoamiOutput);
 
-export function addUserCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addUserCommand(program: Command, run: Run): void {
   const userCommand = program.command('user').description('manage users, their permissions and their tokens');
-  const addSubcommand = (usage: string, description: string, prepare: Subcommand): Command => {
-    const subcommand = addClientFlags(userCommand.command(usage).description(description)).option(
-      '--json',
-      'print JSON',
-    );
-    return subcommand.action(() =>
-      run(async () => {
-        const flags = subcommand.opts<UserFlags>();
-        const execute = prepare(flags, subcommand.args[0] ?? '', subcommand.args[1] ?? '');
+  const addSubcommand = (usage: string, description: string, prepare: Subcommand): Command =>
+    withAction(
+      addClientCommand(userCommand, usage, description),
+      run,
+      async ([name = '', id = ''], flags: UserFlags, io) => {
+        const execute = prepare(flags, name, id);
         const { json, text, notice } = await withClient(flags, io, (client) => execute(client.users));
         if (notice !== undefined) await write(io.stderr, `eraft: ${notice}\n`);
         await writeResult(io, flags, json, text);
         return EXIT.ok;
-      }),
+      },
     );
-  };
   addSubcommand('list', 'list all users', list);
   addRightsFlags(
     addSubcommand('add <name>', 'add a user, and print its first token (none with --certificate)', add),

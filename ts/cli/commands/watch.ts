@@ -4,8 +4,9 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
+import type { Run } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
-import { asUsageError, type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { asUsageError, EXIT, type ExitCode } from '../exit.js';
 import { formatColumn, type Io } from '../io.js';
 import {
   addClientFlags,
@@ -82,7 +83,7 @@ function formatBatch(
   return changes.map(formatChange).join('');
 }
 
-export function addWatchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addWatchCommand(program: Command, run: Run): void {
   addRangeFlags(addClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
     .description('print changes as they happen, until Ctrl-C')
     .option('--initial', "first print the current keys and values, followed by 'ready'")
@@ -91,5 +92,5 @@ export function addWatchCommand(program: Command, io: Io, run: (action: CommandA
     .option('--base64', 'print bytes as base64')
     .option('--json', 'print a line of JSON for each batch of changes, with revisions, TTLs and the cursor')
     .option('--hex-key', 'parse key arguments as hexadecimal')
-    .action((key: string | undefined, flags: WatchFlags) => run(() => watch(key, flags, io)));
+    .action(run(watch));
 }

@@ -2,7 +2,8 @@
 import { type Command, Option } from 'commander';
 import { formatCount } from '../../base/format.js';
 import type { KeyCondition, TtlOptions } from '../../client/key-value.js';
-import { type CommandAction, EXIT, type ExitCode, UsageError } from '../exit.js';
+import type { Run } from '../action.js';
+import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import {
   addClientFlags,
@@ -96,7 +97,7 @@ function addWriteFlags(command: Command, hasValue: boolean): Command {
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
-export function addWriteCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addWriteCommands(program: Command, run: Run): void {
   const valueHelp = "the value, or '-' for standard input";
   const ttlHelp = 'the key expires after this many milliseconds';
   const keepTtl = new Option('--keep-ttl', 'keep the TTL of the key, which is otherwise removed').conflicts('ttlMs');
@@ -105,14 +106,10 @@ export function addWriteCommands(program: Command, io: Io, run: (action: Command
     .description('set the value of a key')
     .option('--ttl-ms <ms>', ttlHelp)
     .addOption(keepTtl)
-    .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
-      run(() => put(key, valueText, flags, io)),
-    );
+    .action(run(put));
   addWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
     .description('append to the value of a key')
-    .action((key: string, valueText: string | undefined, flags: WriteFlags) =>
-      run(() => append(key, valueText, flags, io)),
-    );
+    .action(run(append));
   addWriteFlags(
     program.command('increment').argument('<key>').argument('[by]', 'the integer to add; may be negative (default 1)'),
     /* hasValue */ false,
@@ -120,7 +117,7 @@ export function addWriteCommands(program: Command, io: Io, run: (action: Command
     .alias('incr')
     .description('add to the integer stored at a key and print the result')
     .option('--ttl-ms <ms>', `${ttlHelp}, unless it already has a TTL`)
-    .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
+    .action(run(increment));
   addWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), /* hasValue */ true)
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
@@ -129,7 +126,5 @@ export function addWriteCommands(program: Command, io: Io, run: (action: Command
     .option('--if-present', 'only if the key exists')
     .option('--ttl-ms <ms>', ttlHelp)
     .addOption(keepTtl)
-    .action((key: string, valueText: string | undefined, flags: CasFlags) =>
-      run(() => compareAndSwap(key, valueText, flags, io)),
-    );
+    .action(run(compareAndSwap));
 }

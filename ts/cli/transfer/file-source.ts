@@ -2,6 +2,7 @@
 // corrects a bad line. In an export it also has a fingerprint of the header: repeating `eraft export | eraft import -`
 // reads a newer snapshot, in which the skipped lines may hold other keys.
 import type { Readable } from 'node:stream';
+import { keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { integerArgument } from '../commands/client-options.js';
@@ -10,7 +11,6 @@ import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
 import type { Batch, ImportSource, Selection } from './source.js';
 import { cannotResume, fingerprint } from './source-server.js';
-import { keyText } from '../../base/bytes.js';
 
 export class FileSource implements ImportSource {
   readonly #open: () => Readable;
@@ -49,7 +49,8 @@ export class FileSource implements ImportSource {
           const entry = this.#parse(text);
           if (entry !== undefined && this.#isSelected(entry)) {
             // The later line must win, but a batch writes its parts last.
-            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyText(entry.key))) yield this.#takeBatch();
+            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyText(entry.key)))
+              yield this.#takeBatch();
             this.#add(entry);
           }
           if (this.#openPart === undefined) this.#resumableLine = this.#nextLine + 1;
@@ -140,7 +141,9 @@ export class FileSource implements ImportSource {
     const isExpected =
       open === undefined
         ? !next?.part
-        : next?.part === open.part + 1 && next.collection === open.collection && keyText(next.key) === keyText(open.key);
+        : next?.part === open.part + 1 &&
+          next.collection === open.collection &&
+          keyText(next.key) === keyText(open.key);
     if (!isExpected) throw new SyntaxError('a part of a collection is missing before it');
     this.#openPart = next?.more ? next : undefined;
   }

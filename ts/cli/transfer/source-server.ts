@@ -1,11 +1,11 @@
 // The address and credentials of a Redis or etcd server. No message quotes the URL, because it may contain a password.
 import { createHash } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
 import { EraftError } from '../../base/errors.js';
 import { assertTlsSupported } from '../../base/tls-support.js';
 import type { PemTexts } from '../../tls/credentials.js';
 import { UsageError } from '../exit.js';
 import type { Io } from '../io.js';
+import { readFlagFile } from '../secrets.js';
 
 export interface SourceServerFlags {
   readonly sourcePasswordFile?: string;
@@ -35,12 +35,12 @@ const SCHEMES: Readonly<Record<string, (typeof REDIS | typeof ETCD) & { readonly
 };
 
 /** @throws UsageError */
-export async function resolveSourceServer(
+export function resolveSourceServer(
   text: string,
   flags: SourceServerFlags,
   environment: Io['environment'],
   timeoutMs: number,
-): Promise<SourceServer> {
+): SourceServer {
   if (!URL.canParse(text)) throw invalidUrl('it cannot be parsed');
   const url = new URL(text);
   const scheme = SCHEMES[url.protocol];
@@ -48,14 +48,14 @@ export async function resolveSourceServer(
   if (url.hostname === '') throw invalidUrl('it has no host');
   if (!scheme.path.test(url.pathname + url.search + url.hash)) throw invalidUrl('unexpected text follows its address');
   if (scheme.usesTls) assertTlsSupported();
-  const pems = await readSourcePems(flags);
+  const pems = readSourcePems(flags);
   if (!scheme.usesTls && Object.keys(pems).length > 0)
     throw invalidUrl('certificates are given, but it does not use TLS');
   const user = decodeCredential(url.username);
   const password =
     flags.sourcePasswordFile === undefined
       ? (decodeCredential(url.password) ?? (environment.ERAFT_SOURCE_PASSWORD || undefined))
-      : (await readFlagFile('--source-password-file', flags.sourcePasswordFile)).replace(/\r?\n$/, '');
+      : readFlagFile('--source-password-file', flags.sourcePasswordFile).replace(/\r?\n$/, '');
   if (user !== undefined && password === undefined) throw invalidUrl('it names a user, but no password is given');
   return {
     kind: scheme.kind,
@@ -83,25 +83,14 @@ function decodeCredential(text: string): string | undefined {
   }
 }
 
-async function readSourcePems(flags: SourceServerFlags): Promise<PemTexts> {
+function readSourcePems(flags: SourceServerFlags): PemTexts {
   const paths = { ca: flags.sourceTlsCa, cert: flags.sourceTlsCert, key: flags.sourceTlsKey };
   const pems: PemTexts = {};
   for (const field of ['ca', 'cert', 'key'] as const) {
     const path = paths[field];
-    if (path !== undefined) pems[field] = await readFlagFile(`--source-tls-${field}`, path);
+    if (path !== undefined) pems[field] = readFlagFile(`--source-tls-${field}`, path);
   }
   return pems;
-}
-
-/** The error omits the path, in case the user passed the secret itself by mistake. */
-function readFlagFile(flag: string, path: string): Promise<string> {
-  return readFile(path, 'utf8').catch(({ code }: NodeJS.ErrnoException) => {
-    throw new UsageError(
-      `cannot read the file given by ${flag}`,
-      `reading it failed with ${code}`,
-      'specify a readable file',
-    );
-  });
 }
 
 /** Converts an error of a server or its client library. It drops the cause, which may hold the password. */

@@ -1,5 +1,5 @@
 // The writes that one attempt of a transaction has buffered, and their effect on the attempt's own reads.
-import { type Bytes, copyBytes, fromLatin1, type OwnedBytes, toLatin1, keyText } from '../../base/bytes.js';
+import { type Bytes, copyBytes, fromLatin1, keyText, type OwnedBytes, toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { formatKey } from '../../base/format-key.js';
 import { contains, type KeyRange } from '../../base/key-range.js';

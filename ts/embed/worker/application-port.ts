@@ -1,6 +1,6 @@
 // Flow control for the messages from the worker to the application's thread.
 import type { MessagePort } from 'node:worker_threads';
-import { type LogFields, type LogLevel, createLogger } from '../../base/logger.js';
+import { createLogger, type LogFields, type LogLevel } from '../../base/logger.js';
 import type { SendCapacity } from '../../base/send-capacity.js';
 import { FrameBatcher } from './frame-batcher.js';
 import { type FromWorker, SLOT, UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX } from './protocol.js';

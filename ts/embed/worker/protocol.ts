@@ -2,12 +2,12 @@
 // the client protocol (frame-batcher.ts). Any other message is one of the objects below, passed through serialize.ts.
 import type { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import type { LogFields, LogLevel } from '../../base/logger.js';
 import type { TracedRequest } from '../../base/tracing.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import type { NodeHandleEvents, NodeState } from '../node-handle.js';
 import type { HostOptions } from '../node-host.js';
 import type { ServeOptions } from '../serve.js';
-import type { LogLevel, LogFields } from '../../base/logger.js';
 
 /** The positions of the counters that the two threads share, in an `Int32Array`. */
 export const SLOT = {

@@ -2,9 +2,9 @@
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
+import { withoutUndefined } from '../../base/objects.js';
 import { auditEvent, type NewEvent, type RecordEvent } from '../events/event.js';
 import { LARGE_DELETION_KEYS } from '../events/event-buffer.js';
-import { withoutUndefined } from '../../base/objects.js';
 
 export interface AuditActor {
   readonly user?: string;
@@ -102,4 +102,3 @@ export class AuditLog {
     );
   }
 }
-

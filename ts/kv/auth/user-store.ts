@@ -8,8 +8,8 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
 import type { StateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
-import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 import { readFromStorage, type StorageReadDeps } from '../storage-read.js';
+import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
 export interface VersionedUserTable {
   /** The table's version, which grows with each write. Zero if the table has never been written. */
@@ -79,7 +79,9 @@ export class UserStore {
     const { cluster, stateMachine } = this.#deps;
     if (cluster.metaReplica.isDiverged) return Promise.reject(cluster.metaReplica.divergedError());
     const body = encodeUsersScan(keysOnly, row).slice(FRAME_HEADER_BYTES);
-    return readFromStorage(this.#deps, 'the user table', (tag) => stateMachine.scan(META_GROUP, tag, body, 0, body.length));
+    return readFromStorage(this.#deps, 'the user table', (tag) =>
+      stateMachine.scan(META_GROUP, tag, body, 0, body.length),
+    );
   }
 
   #decodeTable(page: Uint8Array): VersionedUserTable {

@@ -1,7 +1,18 @@
 // The user table, which is stored as one JSON value, and the changes that can be applied to it.
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { TimeBounds } from '../../multiraft/peers/wall-clocks.js';
-import { NO_RIGHTS, prefixToBytes, type Rights, type TokenInfo, tokenIdFromHash, type User, type UserChange, validateRights, validateUserName, throwBadRequest } from '../../proto/users.js';
+import {
+  NO_RIGHTS,
+  prefixToBytes,
+  type Rights,
+  type TokenInfo,
+  throwBadRequest,
+  tokenIdFromHash,
+  type User,
+  type UserChange,
+  validateRights,
+  validateUserName,
+} from '../../proto/users.js';
 
 /** An access token of a user. Only its hash is stored, and its public id is derived from the hash. */
 interface StoredToken extends Omit<TokenInfo, 'id'> {
@@ -159,4 +170,3 @@ function tokensAfterIssue(
     throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
   return [...kept, { hash, createdAt: latest, expiresAt: ttlMs === undefined ? null : latest + ttlMs }];
 }
-

@@ -279,5 +279,4 @@ export class SnapshotCoordinator {
   #broadcast(nodes: Iterable<number>, step: SnapshotStep): void {
     for (const node of new Set(nodes)) this.#runStep(node, step).catch(() => undefined);
   }
-
 }

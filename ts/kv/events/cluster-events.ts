@@ -1,5 +1,5 @@
 // Records what happens to the cluster without a request: elections, and changes of its nodes and shards.
-import { type Logger, createLogger } from '../../base/logger.js';
+import { createLogger, type Logger } from '../../base/logger.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { META_GROUP } from '../../proto/frame.js';
@@ -93,15 +93,15 @@ export class ClusterEvents {
 /** Returns a logger that also records the structured log events of placement, the autopilot and continuous backup. */
 export function recordingLogger(logger: Logger, record: RecordEvent): Logger {
   return createLogger((level, message, fields) => {
-      logger[level](message, fields);
-      const { event, shard, nodes, from, by } = fields ?? {};
-      const subject = { node: undefined, shard: Number(shard) };
-      const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
-      if (event === 'shard-split')
-        record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
-      else if (event === 'shard-moved')
-        record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
-      else if (event === 'vote-moved') record({ type: 'admin', message });
-      else if (String(event).startsWith('backup-')) record({ type: event as `backup-${string}`, message });
-    });
+    logger[level](message, fields);
+    const { event, shard, nodes, from, by } = fields ?? {};
+    const subject = { node: undefined, shard: Number(shard) };
+    const origin = from === undefined ? '' : ` from shard ${from} (${by})`;
+    if (event === 'shard-split')
+      record({ type: event, ...subject, message: `a split created shard ${shard}${origin}` });
+    else if (event === 'shard-moved')
+      record({ type: event, ...subject, message: `shard ${shard} is now on nodes ${nodes}` });
+    else if (event === 'vote-moved') record({ type: 'admin', message });
+    else if (String(event).startsWith('backup-')) record({ type: event as `backup-${string}`, message });
+  });
 }

@@ -1,10 +1,10 @@
 import { isOutOfDescriptors } from '../../base/process-limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ReplicaView } from '../../multiraft/replica-handle.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is

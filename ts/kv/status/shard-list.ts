@@ -2,9 +2,9 @@ import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;

@@ -17,6 +17,7 @@ import {
   type ShardCheck,
 } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
@@ -27,7 +28,6 @@ import type { Scheduler } from '../scheduler.js';
 import { LocalTasks } from './local-tasks.js';
 import { Procedure, type ProcedureOptions, type Steps } from './procedure.js';
 import { checkAgeMs } from './verdict.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /** A check is due after this part of `checkIntervalMs`. The remainder is the time that it has to complete. */
 const DUE_FRACTION = 0.75;

@@ -3,6 +3,7 @@ import { type Build, toBuildInfo } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import type { DurablePosition, PeerHello } from '../../proto/peer-hello.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
@@ -20,7 +21,6 @@ import { MembershipPersistence } from './persistence.js';
 import { RecoveryQuorum } from './recovery-quorum.js';
 import { LogRepair } from './repair.js';
 import { MembershipWarnings } from './warnings.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * How long a node waits before it bootstraps a single-node cluster, in case it is a member of an existing cluster whose
@@ -95,8 +95,7 @@ export class Admission {
     this.#startedAt = options.clock.now();
     this.#peerTable = options.peerTable;
     const { nodeId, initialCluster, joined, storage, clock, build } = options;
-    const recovered =
-      storage.recoveredGroups().find(({ group }) => group === META_GROUP) ?? emptyRecovery(META_GROUP);
+    const recovered = storage.recoveredGroups().find(({ group }) => group === META_GROUP) ?? emptyRecovery(META_GROUP);
     this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
     const { directoryId, uninitialized: isUninitialized, candidateClusterId: clusterIdCandidate } = storage.identity;
     const joinResult = recovered.conf === undefined ? joined : undefined;

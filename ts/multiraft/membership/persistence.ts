@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { LogStore } from '../../storage/index.js';
 import type { Membership } from './membership.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /** The delay before a write that failed on a full disk is retried. */
 const RETRY_MS = 1_000;

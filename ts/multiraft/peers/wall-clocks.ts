@@ -1,11 +1,11 @@
 // Bounds the current Unix time by the wall clocks of several nodes, so that one wrong clock cannot expire keys early.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { Network } from '../../transport/network.js';
 import type { ControlMessageSender } from './control-messages.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /** Clocks that differ by at most this much count as equal. It bounds how early a key can expire. */
 export const CLOCK_TOLERANCE_MS = 100;

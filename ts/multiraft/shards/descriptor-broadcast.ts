@@ -2,12 +2,12 @@ import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /** How often the sizes of shards are measured. Idle shards are skipped. */
 const MEASURE_INTERVAL_MS = 5_000;

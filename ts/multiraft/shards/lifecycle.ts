@@ -5,6 +5,7 @@ import { contains } from '../../base/key-range.js';
 import type { Logger } from '../../base/logger.js';
 import { FIRST_SHARD, type ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
 import { makeReplicaId, nodeOf, ordinalOf } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
@@ -17,7 +18,6 @@ import type { Scheduler } from '../scheduler.js';
 import { EarlyMessages } from './early-messages.js';
 import { LostReplicas } from './lost-replicas.js';
 import { replicaOnNode, ShardMembers } from './shard-members.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 export interface ReplicaLifecycleOptions {
   readonly nodeId: number;
@@ -304,8 +304,7 @@ export class ReplicaLifecycle {
     existing: LocalShard | undefined,
   ): void {
     const { group, replica: replicaId, isVoter, index, conf, start } = message;
-    if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#deleting.has(group))
-      return;
+    if (nodeOf(replicaId) !== this.#options.nodeId || group === META_GROUP || this.#deleting.has(group)) return;
     if (existing !== undefined || this.#lostReplicas.has(group)) {
       // The request implies that any local replica with a lower id was removed.
       this.#onRemovalNotice(group, replicaId - 1, existing);

@@ -1,11 +1,11 @@
 import { toLatin1 } from '../../base/bytes.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
-import { META_GROUP } from '../../proto/frame.js';
 
 /**
  * Executes placement commands on a shard's leader: split the shard, transfer its leadership, move its replicas, or
