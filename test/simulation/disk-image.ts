@@ -1,9 +1,9 @@
 // A model of one replica's log on disk, built from its submissions to the write-ahead log (WAL) and from durability
 // notifications. After a crash, the disk must have everything that was reported durable, and may have any prefix of the
 // pending submissions. The invariants check recovery and messages against this model.
-import { decodeSplit } from '../../ts/proto/split-record.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { hex } from './shard-range.js';
+import { decodeSplit } from '../support/split-record.js';
 
 /** Identifies a log entry. Entries with equal headers have the same bytes, because the header includes a checksum. */
 export interface EntryHeader {

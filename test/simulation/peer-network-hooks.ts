@@ -1,11 +1,11 @@
-import type { BitFlip, NetworkFaults } from '../../ts/simulation/network-faults.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { Cluster } from './cluster.js';
 import { decodeRaftMessages, type InvariantChecker } from './invariant-checker.js';
+import type { BitFlip, CorruptingNetworkFaults } from './network-faults.js';
 
 export interface PeerNetworkHookDeps {
-  readonly networkFaults: NetworkFaults;
+  readonly networkFaults: CorruptingNetworkFaults;
   readonly trace: Trace;
   readonly checker: () => InvariantChecker;
 }

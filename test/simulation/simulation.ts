@@ -30,7 +30,6 @@
 // - liveness-phase.ts, readiness-check.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
-import { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { MemoryTarget } from '../support/memory-target.js';
@@ -67,6 +66,7 @@ import { RedisWorkload } from './redis-workload.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload, type WorkloadRequest } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
+import { CorruptingNetworkFaults } from './network-faults.js';
 
 export interface SimulationOutcome {
   readonly seed: number;
@@ -123,7 +123,7 @@ export class Simulation implements SimulationContext {
   /** The random generator for faults. */
   readonly prng: Prng;
   readonly cluster: Cluster;
-  readonly networkFaults: NetworkFaults;
+  readonly networkFaults: CorruptingNetworkFaults;
   readonly clientNetwork: ClientNetwork;
   readonly workloadRunner: WorkloadRunner;
   readonly trace: Trace;
@@ -202,7 +202,7 @@ export class Simulation implements SimulationContext {
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
     this.#attachChecker();
-    this.networkFaults = new NetworkFaults(options, new Prng(options.seed, 'weather'));
+    this.networkFaults = new CorruptingNetworkFaults(options, new Prng(options.seed, 'weather'));
     this.#supervisor = new ProcessSupervisor({
       cluster: this.cluster,
       clientNetwork: () => this.clientNetwork,

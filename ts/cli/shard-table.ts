@@ -21,7 +21,7 @@ const UNAMBIGUOUS_TEXT = /^[^\s"\p{C}]([^"\p{C}]*[^\s"\p{C}])?$/u;
  * Formats a key for a table: simple text as it is, other text in quotes, and binary data in hexadecimal. The empty key
  * is the start of the first shard.
  */
-export function formatKey(key: JsonBytes): string {
+export function formatStartKey(key: JsonBytes): string {
   if (typeof key !== 'string') return truncate(`0x${Buffer.from(key.base64, 'base64').toString('hex')}`);
   if (key === '') return '(first)';
   return truncate(UNAMBIGUOUS_TEXT.test(key) ? key : JSON.stringify(key));
@@ -64,7 +64,7 @@ export function formatShardTable(
     const notesCell = notes.filter((note) => note !== '').join('; ');
     rows.push([
       String(id),
-      formatKey(start),
+      formatStartKey(start),
       nodes.join(', '),
       ...leaderAndSizeCells,
       shard.origin ? formatShardOrigin(shard.origin) : '-',

@@ -5,7 +5,6 @@
 // 0         1      4             8            12            16
 // | version | zero | child group | key length | conf length | key … | conf … |
 // ```
-import { malformed } from './table-reader.js';
 
 export interface Split {
   /** The id of the child group. Never zero. */
@@ -34,21 +33,3 @@ export function encodeSplit({ group, key, conf }: Split): Uint8Array {
   return bytes;
 }
 
-/**
- * Decodes a split. `key` and `conf` share memory with `payload`.
- *
- * @throws ERAFT_BAD_REQUEST if the payload is invalid or has an unsupported version.
- */
-export function decodeSplit(payload: Uint8Array): Split {
-  if (payload.length < HEADER_BYTES) throw malformed('truncated split entry');
-  const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
-  const [group, keyBytes, confBytes] = [4, 8, 12].map((offset) => view.getUint32(offset, true)) as [
-    number,
-    number,
-    number,
-  ];
-  const keyEnd = HEADER_BYTES + keyBytes;
-  const isValid = view.getUint32(0, true) === VERSION && group !== 0 && payload.length === keyEnd + confBytes;
-  if (!isValid) throw malformed('the split entry has an invalid version, group id or length');
-  return { group, key: payload.subarray(HEADER_BYTES, keyEnd), conf: payload.subarray(keyEnd) };
-}

@@ -1,6 +1,5 @@
 // The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged (slow) links. A
 // frame consists of a fixed prefix, a *head* with the encoded messages, and a *tail* with log entries or snapshot data.
-import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
 import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
 import type { Prng } from './prng.js';
 
@@ -9,18 +8,6 @@ const REORDER_DELAY_MS = 20;
 const DUPLICATE_DELAY_MS = 10;
 const LATE_DUPLICATE_DELAY_MS = 2_000;
 const LOST: DeliveryPlan = { delays: [], inOrder: true };
-
-export interface BitFlip {
-  /** The offset of the byte in the frame. */
-  readonly byte: number;
-  /** A mask with one bit set. */
-  readonly bit: number;
-  /**
-   * True if the bit is in a tail that the frame's checksum does not cover. Only the checksum of the log entry or
-   * snapshot chunk then detects the flip.
-   */
-  readonly isInSelfChecksummedTail: boolean;
-}
 
 /**
  * The delay of all frames, and the probabilities that a Raft frame (one that carries Raft messages) is lost, duplicated
@@ -34,7 +21,6 @@ export class NetworkFaults {
   readonly #profile: NetworkProfile;
   readonly #prng: Prng;
   readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
-  readonly #pendingBitFlips = new Map<string, number>(); // the number of frames still to corrupt, by link
 
   constructor(options: NetworkProfile, prng: Prng) {
     this.#profile = options;
@@ -50,33 +36,9 @@ export class NetworkFaults {
     this.#clogged.delete(`${from}>${to}`);
   }
 
-  /** Flips one bit in each of the next `frames` frames on this link. */
-  scheduleBitFlips(from: number, to: number, frames: number): void {
-    this.#pendingBitFlips.set(`${from}>${to}`, frames);
-  }
-
-  /** Returns the bit to flip in this frame, or null if the frame arrives intact. */
-  nextBitFlip(from: number, to: number, frame: Uint8Array): BitFlip | null {
-    if (this.#pendingBitFlips.size === 0) return null;
-    const link = `${from}>${to}`;
-    const frames = this.#pendingBitFlips.get(link) ?? 0;
-    if (frames === 0) return null;
-    this.#pendingBitFlips.set(link, frames - 1);
-    const prng = this.#prng;
-    // The u32 at offset 4 of the prefix is the length of the head.
-    const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
-    const boundaries = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
-    // Choose among prefix, head and tail (if there is one) first, because a long tail would otherwise receive almost
-    // all flips.
-    const section = prng.below(headEnd < frame.length ? 3 : 2);
-    const byte = Math.floor(prng.between(boundaries[section] ?? 0, boundaries[section + 1] ?? 0));
-    return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && tailHasOwnChecksums(frame) };
-  }
-
   /** Ends all faults. */
   clear(): void {
     this.isLossy = false;
-    this.#pendingBitFlips.clear();
     this.#clogged.clear();
   }
 
@@ -99,7 +61,3 @@ export class NetworkFaults {
   }
 }
 
-/** Returns whether the frame's tail has its own checksums. Byte 12 of the prefix is the frame kind. */
-function tailHasOwnChecksums(frame: Uint8Array): boolean {
-  return frame[12] === PEER_FRAME.raft || frame[12] === PEER_FRAME.snapshotChunk;
-}

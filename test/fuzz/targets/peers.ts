@@ -35,7 +35,6 @@ import {
   encodeSnapshotChunk,
   encodeSnapshotOffer,
 } from '../../../ts/proto/snapshot-frames.js';
-import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/batch.js';
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
@@ -244,7 +243,6 @@ export const PEERS: Target = {
     parent: 2,
     verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true },
   }),
-  'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(DIRECTORY_ID) }),
   'ipc-stream': {
     // Two messages, each after a u32 length: a client frame, and a zero byte followed by JSON.
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { splitPoints } from '../../../ts/cli/cluster/split.js';
-import { formatKey } from '../../../ts/cli/shard-table.js';
+import { formatStartKey } from '../../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../../ts/client.js';
 import type { ShardStatus } from '../../../ts/proto/status.js';
 import { type CliResult, eraft } from '../../support/cli.js';
@@ -33,8 +33,8 @@ test('split points are spread evenly over digits and lower-case letters', () => 
 });
 
 test('a key is shown as text, quoted, in hex or truncated, depending on its content', () => {
-  assertGolden('start of the first shard', formatKey(''));
-  const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(formatKey);
+  assertGolden('start of the first shard', formatStartKey(''));
+  const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(formatStartKey);
   const long = `${'k'.repeat(31)}…`;
   assert.deepEqual(shown, ['user:1', 'ключ', '" a"', '"a\\n"', '"say \\"hi\\""', '0xff00', long]);
 });
@@ -75,7 +75,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assertMentions(firstLine(shardTable), 4);
     // The cells of the first shard's row: its id, start key and nodes.
     const [, start, nodes = ''] = cellsOf(shardTable, /^\d+ {2}/);
-    assert.equal(start, formatKey(''));
+    assert.equal(start, formatStartKey(''));
     assert.match(nodes, /^\d, \d, \d/);
   });
 

@@ -1,4 +1,3 @@
-import type { NetworkFaults } from '../../../ts/simulation/network-faults.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
 import type { ClientNetwork } from '../client-network.js';
 import type { Cluster } from '../cluster.js';
@@ -7,6 +6,7 @@ import type { FaultBudget } from '../fault-budget.js';
 import type { SimulatedNode } from '../node.js';
 import type { RunOptions } from '../options.js';
 import type { FaultName } from './names.js';
+import type { CorruptingNetworkFaults } from '../network-faults.js';
 
 /** An event that the simulator reports to a test, so that the test can check which situations a run reached. */
 export interface RunEvent {
@@ -25,7 +25,7 @@ export interface SimulationContext {
   readonly cluster: Cluster;
   readonly nodes: readonly SimulatedNode[];
   /** Delays and corrupts messages between nodes. */
-  readonly networkFaults: NetworkFaults;
+  readonly networkFaults: CorruptingNetworkFaults;
   readonly clientNetwork: ClientNetwork;
   readonly clientIds: readonly number[];
   /** Limits the faults that destroy data, so that the cluster can always recover. */

@@ -1,7 +1,8 @@
 // The payload of the log entry that splits a shard: the new shard's Raft group, its start key and its configuration.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
+import { encodeSplit } from '../../../ts/proto/split-record.js';
+import { decodeSplit } from '../../support/split-record.js';
 
 const split = { group: 7, key: Uint8Array.from([109]), conf: Uint8Array.from([1, 2]) };
 

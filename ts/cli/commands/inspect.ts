@@ -19,7 +19,7 @@ import type {
 import type { Run } from '../action.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
-import { formatKey } from '../shard-table.js';
+import { formatStartKey } from '../shard-table.js';
 
 type Field = readonly [name: string, value: string | number];
 
@@ -62,7 +62,7 @@ export function backupTotals(
 function rangeFields({ group, start, end, system }: InspectedSnapshot): Field[] {
   if (system) return [['group', `${group} (cluster metadata)`]];
   if (start === '' && end === '') return [];
-  const [from, to] = [start, end].map((key) => formatKey(toJsonBytes(Buffer.from(key, 'hex'))));
+  const [from, to] = [start, end].map((key) => formatStartKey(toJsonBytes(Buffer.from(key, 'hex'))));
   return [
     [
       'shard',

@@ -6,7 +6,7 @@ import type { Survivor } from '../../embed/survivor.js';
 import type { Run } from '../action.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, prompt, resolveRealPath, write } from '../io.js';
-import { formatKey } from '../shard-table.js';
+import { formatStartKey } from '../shard-table.js';
 
 interface RecoverFlags {
   readonly dataDir: string;
@@ -39,7 +39,7 @@ function formatSurvivor(dir: string, survivor: Survivor): string {
 }
 
 function shardRow({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, string] {
-  return [`shard ${id}`, `from ${formatKey(start)}, last term ${lastTerm}, last index ${lastIndex}`];
+  return [`shard ${id}`, `from ${formatStartKey(start)}, last term ${lastTerm}, last index ${lastIndex}`];
 }
 
 const NODE_CHOICE_HELP = `
