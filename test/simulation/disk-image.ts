@@ -2,8 +2,8 @@
 // notifications. After a crash, the disk must have everything that was reported durable, and may have any prefix of the
 // pending submissions. The invariants check recovery and messages against this model.
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { hex } from './shard-range.js';
 import { decodeSplit } from '../support/split-record.js';
+import { hex } from './shard-range.js';
 
 /** Identifies a log entry. Entries with equal headers have the same bytes, because the header includes a checksum. */
 export interface EntryHeader {

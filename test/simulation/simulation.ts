@@ -54,6 +54,7 @@ import { LivenessPhase } from './liveness-phase.js';
 import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
 import { NodeReplacer } from './members/node-replacer.js';
 import { PlacementChanger } from './members/placement-changer.js';
+import { CorruptingNetworkFaults } from './network-faults.js';
 import type { SimulatedNode } from './node.js';
 import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
@@ -66,7 +67,6 @@ import { RedisWorkload } from './redis-workload.js';
 import { runRealTurn, TimeStepper } from './time-stepper.js';
 import { Workload, type WorkloadRequest } from './workload.js';
 import { WorkloadRunner } from './workload-runner.js';
-import { CorruptingNetworkFaults } from './network-faults.js';
 
 export interface SimulationOutcome {
   readonly seed: number;

@@ -2,7 +2,7 @@
 
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
-import type { Run } from './action.js';
+import type { RunCommand } from './action.js';
 import { moveCommandToFront, separateOptionsFromOperands } from './arguments.js';
 import { writeError } from './colour.js';
 import { addBackupCommands } from './commands/backup.js';
@@ -44,7 +44,7 @@ Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwis
  */
 export function buildProgram(io: Io, select: (action: CommandAction) => void): Command {
   // Commander passes the command itself as the last argument.
-  const run: Run =
+  const run: RunCommand =
     (command) =>
     (...args) =>
       select(() => Reflect.apply(command, undefined, args.with(-1, io)));

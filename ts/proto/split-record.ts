@@ -32,4 +32,3 @@ export function encodeSplit({ group, key, conf }: Split): Uint8Array {
   bytes.set(conf, HEADER_BYTES + key.length);
   return bytes;
 }
-

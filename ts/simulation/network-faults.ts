@@ -60,4 +60,3 @@ export class NetworkFaults {
     return { delays: [delay], inOrder: true };
   }
 }
-

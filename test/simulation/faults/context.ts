@@ -3,10 +3,10 @@ import type { ClientNetwork } from '../client-network.js';
 import type { Cluster } from '../cluster.js';
 import type { InjectedFault } from '../expected-failures.js';
 import type { FaultBudget } from '../fault-budget.js';
+import type { CorruptingNetworkFaults } from '../network-faults.js';
 import type { SimulatedNode } from '../node.js';
 import type { RunOptions } from '../options.js';
 import type { FaultName } from './names.js';
-import type { CorruptingNetworkFaults } from '../network-faults.js';
 
 /** An event that the simulator reports to a test, so that the test can check which situations a run reached. */
 export interface RunEvent {

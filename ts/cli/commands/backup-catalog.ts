@@ -4,7 +4,7 @@ import { Catalog, type Chain } from '../../backup/catalog.js';
 import { openBackupTarget } from '../../backup/location.js';
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount, formatTime } from '../../base/format.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { formatTable, type Io, write, writeResult } from '../io.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
@@ -111,7 +111,7 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<Ex
   return EXIT.ok;
 }
 
-export function addBackupCatalogCommands(backup: Command, run: Run): void {
+export function addBackupCatalogCommands(backup: Command, run: RunCommand): void {
   const addCommand = (name: string, action: typeof list): Command =>
     backup
       .command(name)

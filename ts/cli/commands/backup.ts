@@ -6,12 +6,12 @@ import { formatCount } from '../../base/format.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
-import { addClientFlags, type ChangeFlags, type ClientFlags, withClient, addClientCommand } from './client-options.js';
+import { addClientCommand, addClientFlags, type ChangeFlags, type ClientFlags, withClient } from './client-options.js';
 import { addContinuousBackupCommands } from './continuous-backup.js';
 import { backupTotals } from './inspect.js';
 
@@ -86,7 +86,7 @@ async function download(client: Client, target: BackupTarget, io: Io): Promise<v
   }
 }
 
-export function addBackupCommands(program: Command, run: Run): void {
+export function addBackupCommands(program: Command, run: RunCommand): void {
   addClientCommand(program, 'snapshot', 'take a snapshot on every node and compact the log up to it').action(
     run(snapshot),
   );

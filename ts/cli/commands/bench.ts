@@ -3,7 +3,7 @@
 import { access, constants, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { Argument, type Command, Option } from 'commander';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import {
   type BenchPlan,
   DISTRIBUTIONS,
@@ -309,7 +309,7 @@ function rejectMisplacedOptions(command: Command, subcommand: Command): void {
   );
 }
 
-export function addBenchCommand(program: Command, run: Run): void {
+export function addBenchCommand(program: Command, run: RunCommand): void {
   const command = addClientFlags(program.command('bench'))
     .description('benchmark a cluster with keys under its own prefix; exits with 4 if a threshold is not met')
     .addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS]));

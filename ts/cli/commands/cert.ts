@@ -9,7 +9,7 @@ import { EraftError } from '../../base/errors.js';
 import { findDroppedHosts } from '../../tls/hosts.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -157,7 +157,7 @@ function addClient(name: string, flags: CertFlags, io: Io): Promise<ExitCode> {
   return createCertificates([clientCertificateRequest(name)], /* createCa */ false, flags, io);
 }
 
-export function addCertCommand(program: Command, run: Run): void {
+export function addCertCommand(program: Command, run: RunCommand): void {
   const cert = program.command('cert').description('create TLS certificates for nodes and clients');
   const addSubcommand = (name: string, description: string): Command =>
     cert

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { formatCount, formatIdList } from '../../base/format.js';
 import type { ShardCheck } from '../../client/admin/cluster.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, idArgument, withClient } from './client-options.js';
@@ -64,7 +64,7 @@ async function rebuild(shardArgument: string, nodeArgument: string, flags: Check
   return shardCheck.outcome === 'consistent' ? EXIT.ok : EXIT.failure;
 }
 
-export function addCheckCommand(program: Command, run: Run): void {
+export function addCheckCommand(program: Command, run: RunCommand): void {
   addClientFlags(
     program.command('check').description('compare the replicas of every shard; exits with 1 unless all agree'),
   )
@@ -73,7 +73,7 @@ export function addCheckCommand(program: Command, run: Run): void {
     .action(run(check));
 }
 
-export function addRebuildCommand(shardCommand: Command, run: Run): void {
+export function addRebuildCommand(shardCommand: Command, run: RunCommand): void {
   const description = "replace the data of a diverged replica with the leader's, and keep the old data in a file";
   addClientFlags(shardCommand.command('rebuild <shard> <node>').description(description))
     .option('--from <node>', 'trust this node, which must lead, although no other replica confirms its data')

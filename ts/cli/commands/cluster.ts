@@ -6,7 +6,7 @@ import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { CLOCK_ASSUMPTION, formatReadLease, READ_LEASE_RANGE } from '../../proto/read-lease-setting.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { bytes, choice, integer, type OptionType, readLease } from '../config/option-types.js';
 import { EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -125,7 +125,7 @@ async function set(setting: keyof typeof SETTINGS, value: string, flags: ChangeF
 const READ_LEASE_HELP = `duration of read leases, ${READ_LEASE_RANGE}, or off. ${CLOCK_ASSUMPTION}`;
 const SETTINGS_HELP = `the setting to change. replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off; read-lease-ms: the ${READ_LEASE_HELP}`;
 
-export function addClusterCommand(program: Command, run: Run, environment: Io['environment']): void {
+export function addClusterCommand(program: Command, run: RunCommand, environment: Io['environment']): void {
   const command = program
     .command('cluster')
     .description('run a development cluster on this machine, or change a setting of any cluster (cluster set)')

@@ -3,7 +3,7 @@
 // Each script has the same table, from a context such as `eraft cluster set` or `eraft get --consistency` to the words
 // that may follow. It finds the context by following the words of the command line that lead to another entry.
 import { Argument, type Command, type Option } from 'commander';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
@@ -140,7 +140,7 @@ async function completion(program: Command, shell: keyof typeof SHELLS, io: Io):
   return EXIT.ok;
 }
 
-export function addCompletionCommand(program: Command, run: Run): void {
+export function addCompletionCommand(program: Command, run: RunCommand): void {
   program
     .command('completion')
     .addArgument(new Argument('<shell>', 'the shell that will load the script').choices(Object.keys(SHELLS)))

@@ -5,11 +5,11 @@ import { parseBackupLocation } from '../../backup/location.js';
 import { formatDuration } from '../../base/format.js';
 import { formatBackupAge, formatPeriod } from '../../doctor/backup.js';
 import { BACKUP_PERIOD_MS_MIN, type BackupStatus } from '../../proto/continuous-backup.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { parseDuration } from '../duration.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
-import { addClientFlags, type ClientFlags, withClient, addClientCommand } from './client-options.js';
+import { addClientCommand, addClientFlags, type ClientFlags, withClient } from './client-options.js';
 
 interface EnableFlags extends ClientFlags {
   readonly fullEvery?: string;
@@ -65,7 +65,7 @@ function formatStatus(backup: BackupStatus): string {
   return `${lines.join('\n')}\n`;
 }
 
-export function addContinuousBackupCommands(backup: Command, run: Run): void {
+export function addContinuousBackupCommands(backup: Command, run: RunCommand): void {
   // In `eraft backup --endpoints X disable`, the option goes to `backup`. Ignoring it would change another cluster.
   backup.hook('preSubcommand', (_, subcommand) => {
     for (const [name, value] of Object.entries(backup.opts()))

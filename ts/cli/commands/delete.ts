@@ -1,7 +1,7 @@
 // `eraft delete`: deletes one key, or a range of keys after a confirmation.
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, prompt, write, writeResultLine } from '../io.js';
 import {
@@ -83,7 +83,7 @@ async function remove(keyText: string | undefined, flags: DeleteFlags, io: Io): 
   return reportDeleted({ revision, count: previous === undefined ? 0 : 1 }, flags, io);
 }
 
-export function addDeleteCommand(program: Command, run: Run): void {
+export function addDeleteCommand(program: Command, run: RunCommand): void {
   addRangeFlags(addClientFlags(program.command('delete').alias('del').argument('[key]')))
     .description('delete a key or a range of keys, and print how many existed')
     .option('--all', 'delete every key')

@@ -7,12 +7,12 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { describeTlsError } from '../../tls/error-messages.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatTable, type Io } from '../io.js';
-import { type ClientFlags, resolveConnection, resolveEndpoints, addClientCommand } from './client-options.js';
+import { addClientCommand, type ClientFlags, resolveConnection, resolveEndpoints } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 /** The maximum number of addresses to probe in addition to the endpoints that the user gave. */
@@ -110,7 +110,7 @@ async function doctor(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 
-export function addDoctorCommand(program: Command, run: Run): void {
+export function addDoctorCommand(program: Command, run: RunCommand): void {
   addClientCommand(
     program,
     'doctor',

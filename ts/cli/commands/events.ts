@@ -1,7 +1,7 @@
 // `eraft events`: prints the cluster's event log.
 import type { Command } from 'commander';
 import { EVENT_TYPES, EVENTS_LIMIT, ringOf } from '../../proto/events.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode, invalidValue } from '../exit.js';
 import { formatTable, type Io, writeResult } from '../io.js';
 import { addClientFlags, type ClientFlags, integerArgument, withClient } from './client-options.js';
@@ -31,7 +31,7 @@ async function printEvents(flags: EventsFlags, io: Io): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-export function addEventsCommand(program: Command, run: Run): void {
+export function addEventsCommand(program: Command, run: RunCommand): void {
   addClientFlags(program.command('events'))
     .description('print recent elections, crashes, range deletions and other events, newest first')
     .option('--limit <count>', `print at most this many events (default: ${EVENTS_LIMIT.default})`)

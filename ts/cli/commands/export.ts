@@ -3,7 +3,7 @@ import { existsSync, statSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import type { Command } from 'commander';
 import { formatCount } from '../../base/format.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { commitBackupFile, discardBackupFile } from '../backup-target.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, resolveRealPath, write, writeResultLine } from '../io.js';
@@ -114,7 +114,7 @@ async function exportKeys(argument: string | undefined, flags: ExportFlags, io: 
   return EXIT.ok;
 }
 
-export function addExportCommand(program: Command, run: Run): void {
+export function addExportCommand(program: Command, run: RunCommand): void {
   const command = program
     .command('export')
     .argument('[file]', 'the output file; by default, standard output')

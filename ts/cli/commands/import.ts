@@ -6,7 +6,7 @@ import { formatCount } from '../../base/format.js';
 import { formatKey } from '../../base/format-key.js';
 import { KiB } from '../../base/limits.js';
 import type { Client } from '../../client/client.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { ADVICE } from '../error-advice.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
@@ -113,7 +113,7 @@ async function importKeys(name: string, flags: ImportFlags, io: Io): Promise<Exi
   return EXIT.ok;
 }
 
-export function addImportCommand(program: Command, run: Run): void {
+export function addImportCommand(program: Command, run: RunCommand): void {
   const command = program
     .command('import')
     .argument('<source>', "a file, '-' for standard input, or a redis://, rediss://, etcd:// or etcds:// URL")

@@ -16,7 +16,7 @@ import type {
   InspectedStoreGroup,
   InspectionResult,
 } from '../../storage/offline-tools.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, resolveRealPath, write } from '../io.js';
 import { formatStartKey } from '../shard-table.js';
@@ -193,7 +193,7 @@ async function inspect(path: string, flags: { readonly json?: boolean }, io: Io)
   return EXIT.ok;
 }
 
-export function addInspectCommand(program: Command, run: Run): void {
+export function addInspectCommand(program: Command, run: RunCommand): void {
   program
     .command('inspect')
     .argument('<path>', 'a snapshot or backup file, a log directory, or a data directory')

@@ -13,7 +13,7 @@ import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Bytes, Lock, LockOptions } from '../../client/key-value.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { writeError } from '../colour.js';
 import { EXIT, invalidValue } from '../exit.js';
 import type { Io } from '../io.js';
@@ -140,7 +140,7 @@ async function lock(name: string, [program, ...args]: string[], flags: LockFlags
   return withClient(flags, io, (client) => command.run(client, program, args));
 }
 
-export function addLockCommand(program: Command, run: Run): void {
+export function addLockCommand(program: Command, run: RunCommand): void {
   addClientFlags(program.command('lock'))
     .usage('[options] <name> -- <command...>')
     .argument('<name>', 'the key that stores the lock')

@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import type { NodeInfo } from '../../client/admin/cluster.js';
 import type { Client } from '../../client/client.js';
-import { type Run, withAction } from '../action.js';
+import { type RunCommand, withAction } from '../action.js';
 import { EXIT } from '../exit.js';
 import { formatTable, write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
@@ -38,7 +38,7 @@ function nodeTable(nodes: readonly NodeInfo[]): string {
   return `${formatTable(rows).join('\n')}\n`;
 }
 
-export function addNodeCommand(program: Command, run: Run): void {
+export function addNodeCommand(program: Command, run: RunCommand): void {
   const nodeCommand = program
     .command('node')
     .description('list, replace or remove the nodes of the cluster (to add a node, start it with serve --join)');

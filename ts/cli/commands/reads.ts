@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander';
 import { toJsonBytes } from '../../base/bytes.js';
 import type { Entry, KeyValue, ReadOptions, ScanOptions } from '../../client/key-value.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
 import { asUsageError, EXIT, type ExitCode, UsageError } from '../exit.js';
 import { formatColumn, type Io, write, writeResultLine } from '../io.js';
@@ -163,7 +163,7 @@ async function count(flags: ScanFlags, io: Io): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-export function addReadCommands(program: Command, run: Run): void {
+export function addReadCommands(program: Command, run: RunCommand): void {
   addReadFlags(
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
   ).action(run(get));

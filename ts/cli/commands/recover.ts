@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, prompt, resolveRealPath, write } from '../io.js';
 import { formatStartKey } from '../shard-table.js';
@@ -93,7 +93,7 @@ async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
   return oldDataDir !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
 }
 
-export function addRecoverCommand(program: Command, run: Run): void {
+export function addRecoverCommand(program: Command, run: RunCommand): void {
   program
     .command('recover')
     .description('create a new cluster from one node after a quorum is permanently lost (may lose data)')

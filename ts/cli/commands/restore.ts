@@ -1,6 +1,6 @@
 // `eraft restore`: restores a backup into the data directory of a new node, or a prefix of it into a running cluster.
 import type { Command } from 'commander';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type ExitCode, UsageError } from '../exit.js';
 import type { Io } from '../io.js';
 import { type DataDirFlags, restoreIntoDataDir } from '../restore/data-dir.js';
@@ -40,10 +40,10 @@ async function restore(source: string, flags: RestoreFlags, io: Io): Promise<Exi
 
 const HELP = `
 With --data-dir or --config, it creates the data directory for one node of a new cluster.
-With --prefix or --all, it writes to a running cluster, and a location needs --at. Run it again to resume it.
+With --prefix or --all, it writes to a running cluster, and a location needs --at. RunCommand it again to resume it.
 Temporary files go to TMPDIR, which may need space for the backup and for all of its data.`;
 
-export function addRestoreCommand(program: Command, run: Run): void {
+export function addRestoreCommand(program: Command, run: RunCommand): void {
   const command = program
     .command('restore')
     .argument('<source>', "a backup location (a directory or an s3:// URL), a backup file, or '-' for standard input")

@@ -1,6 +1,6 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { formatSettings, loadSettings, misspelledVariableWarnings, settingsAsJson } from '../config/load.js';
 import { flagName, OPTION_SECTIONS, type ServeOption } from '../config/options.js';
 import { buildServeConfig } from '../config/serve-config.js';
@@ -45,7 +45,7 @@ function flagOf({ name, type, description, default: defaultValue }: ServeOption)
   return flag;
 }
 
-export function addServeCommand(program: Command, run: Run): void {
+export function addServeCommand(program: Command, run: RunCommand): void {
   const command = program
     .command('serve')
     .description('run one node: a standalone store, or a member of a cluster (--peers)')

@@ -7,7 +7,7 @@ import type { Command } from 'commander';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
 import { configurationJson } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
-import { type Run, withAction } from '../action.js';
+import { type RunCommand, withAction } from '../action.js';
 import { EXIT } from '../exit.js';
 import { write, writeResult } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
@@ -44,7 +44,7 @@ export function formatConfiguration(configuration: Configuration, isCurrent: boo
   return `${[`configuration ${number}, ${count}`, ...formatShardTable(shards, isCurrent)].join('\n')}\n`;
 }
 
-export function addShardCommand(program: Command, run: Run): void {
+export function addShardCommand(program: Command, run: RunCommand): void {
   const shardCommand = program.command('shard').description('list and split shards, and control their placement');
   /**
    * The implementation of a subcommand. It validates the arguments before any connection is made, and returns the

@@ -12,7 +12,7 @@ import { describeHttpBackends } from '../../doctor/http-backends.js';
 import { blockedTransactionWarnings, formatSplitLimits, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { formatReadLease } from '../../proto/read-lease-setting.js';
 import { parseClusterStatus } from '../../proto/status.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type Highlights, writeError, writeHighlighted } from '../colour.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
@@ -264,7 +264,7 @@ async function status(flags: ClientFlags, io: Io): Promise<ExitCode> {
   return EXIT.failure;
 }
 
-export function addStatusCommand(program: Command, run: Run): void {
+export function addStatusCommand(program: Command, run: RunCommand): void {
   addClientFlags(program.command('status'))
     .description('show the role and replication progress of every node; exits with 1 if a shard is unavailable')
     .option('--json', 'print JSON')

@@ -1,6 +1,6 @@
 // `eraft ttl`: reads, sets or removes the time to live of a key.
 import type { Command } from 'commander';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { parseDuration } from '../duration.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
@@ -33,7 +33,7 @@ async function ttl(keyText: string, duration: string | undefined, flags: TtlFlag
   return EXIT.ok;
 }
 
-export function addTtlCommand(program: Command, run: Run): void {
+export function addTtlCommand(program: Command, run: RunCommand): void {
   addClientFlags(program.command('ttl'))
     .argument('<key>')
     .argument('[duration]', "the new time to live, such as 500ms, 60s, 5m, 2h or 7d; 'never' removes it")

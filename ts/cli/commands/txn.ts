@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { formatCount } from '../../base/format.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write, writeResultLine } from '../io.js';
 import { addClientFlags, type ClientFlags, readValue, withClient } from './client-options.js';
@@ -51,7 +51,7 @@ async function txn(argument: string | undefined, flags: TxnFlags, io: Io): Promi
   return EXIT.notFound;
 }
 
-export function addTxnCommand(program: Command, run: Run): void {
+export function addTxnCommand(program: Command, run: RunCommand): void {
   addClientFlags(program.command('txn'))
     .argument('[json]', 'the transaction (default: standard input)')
     .description('apply several writes atomically if conditions are met; exit code 4 if they are not')

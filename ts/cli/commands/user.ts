@@ -2,7 +2,7 @@
 // and whether the user may authenticate with a certificate.
 import type { Command } from 'commander';
 import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } from '../../client/admin/users.js';
-import { type Run, withAction } from '../action.js';
+import { type RunCommand, withAction } from '../action.js';
 import { parseDuration } from '../duration.js';
 import { EXIT, UsageError } from '../exit.js';
 import { formatTable, write, writeResult } from '../io.js';
@@ -162,7 +162,7 @@ const confirm: Subcommand = () => (users) =>
   users.confirm().then(() => successOutput('all nodes have the latest users'));
 const whoami: Subcommand = () => (users) => users.whoami().then(whoamiOutput);
 
-export function addUserCommand(program: Command, run: Run): void {
+export function addUserCommand(program: Command, run: RunCommand): void {
   const userCommand = program.command('user').description('manage users, their permissions and their tokens');
   const addSubcommand = (usage: string, description: string, prepare: Subcommand): Command =>
     withAction(

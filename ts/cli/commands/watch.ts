@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
 import { changeToJson } from '../../client/watch/change-json.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { type Highlights, writeHighlighted } from '../colour.js';
 import { asUsageError, EXIT, type ExitCode } from '../exit.js';
 import { formatColumn, type Io } from '../io.js';
@@ -83,7 +83,7 @@ function formatBatch(
   return changes.map(formatChange).join('');
 }
 
-export function addWatchCommand(program: Command, run: Run): void {
+export function addWatchCommand(program: Command, run: RunCommand): void {
   addRangeFlags(addClientFlags(program.command('watch').argument('[key]', 'watch only this key')))
     .description('print changes as they happen, until Ctrl-C')
     .option('--initial', "first print the current keys and values, followed by 'ready'")

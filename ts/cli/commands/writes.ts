@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander';
 import { formatCount } from '../../base/format.js';
 import type { KeyCondition, TtlOptions } from '../../client/key-value.js';
-import type { Run } from '../action.js';
+import type { RunCommand } from '../action.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, writeResultLine } from '../io.js';
 import {
@@ -97,7 +97,7 @@ function addWriteFlags(command: Command, hasValue: boolean): Command {
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
-export function addWriteCommands(program: Command, run: Run): void {
+export function addWriteCommands(program: Command, run: RunCommand): void {
   const valueHelp = "the value, or '-' for standard input";
   const ttlHelp = 'the key expires after this many milliseconds';
   const keepTtl = new Option('--keep-ttl', 'keep the TTL of the key, which is otherwise removed').conflicts('ttlMs');

@@ -1,23 +1,11 @@
 // Enforces the timeout and the abort signal of a `redis()` call while its request is not submitted as a write. The
 // request may be waiting for the user's ACL scope, for earlier requests of its sequence, or for other retries of the
 // same script. Once it is submitted, the write enforces the timeout and the signal.
-import { EraftError, type Outcome } from '../../base/errors.js';
-import { abortError, Call, type CallLocation, type PendingCalls } from '../call.js';
+import { EraftError } from '../../base/errors.js';
+import { abortError, type CallLocation, type PendingCalls } from '../call.js';
+import { WaitingCall } from '../waiting-call.js';
 import type { WriteCall } from '../writes/call.js';
 import type { RequestObserver } from './request.js';
-
-class WaitingCall extends Call {
-  withdraw(): Outcome {
-    return 'not-applied';
-  }
-
-  timeoutError(): EraftError {
-    return new EraftError(
-      'ERAFT_UNAVAILABLE',
-      'the command timed out waiting for earlier requests of this client; nothing was changed. Retry it',
-    );
-  }
-}
 
 export interface RequestWaitOptions {
   /** The timeout restarts when this queue advances. */
@@ -47,10 +35,11 @@ export class RequestWait implements RequestObserver {
   onWait(): void {
     if (this.#call !== undefined) return;
     const { queue, timeoutMs, signal, reject } = this.#options;
-    this.#call = new WaitingCall(this.#deadline, (error) => {
+    const onRejected = (error: unknown): void => {
       this.#error = error;
       reject(error);
-    });
+    };
+    this.#call = new WaitingCall(this.#deadline, onRejected, () => 'not-applied', timeoutError);
     this.#call.location = queue;
     this.#call.queueTimeoutMs = timeoutMs;
     this.#pending.add(this.#call, signal);
@@ -70,4 +59,9 @@ export class RequestWait implements RequestObserver {
     this.#pending.settle(this.#call);
     this.#call = undefined;
   }
+}
+
+function timeoutError(): EraftError {
+  const message = 'the command timed out waiting for earlier requests of this client; nothing was changed. Retry it';
+  return new EraftError('ERAFT_UNAVAILABLE', message);
 }
