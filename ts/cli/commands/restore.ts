@@ -40,7 +40,7 @@ async function restore(source: string, flags: RestoreFlags, io: Io): Promise<Exi
 
 const HELP = `
 With --data-dir or --config, it creates the data directory for one node of a new cluster.
-With --prefix or --all, it writes to a running cluster, and a location needs --at. RunCommand it again to resume it.
+With --prefix or --all, it writes to a running cluster, and a location needs --at. Run it again to resume it.
 Temporary files go to TMPDIR, which may need space for the backup and for all of its data.`;
 
 export function addRestoreCommand(program: Command, run: RunCommand): void {
