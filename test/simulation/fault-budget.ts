@@ -11,7 +11,7 @@
 // This is the only accepted reason for a key to stay unavailable.
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
-import type { Configuration } from '../../ts/raft/index.js';
+import type { RaftConfiguration } from '../../ts/raft/index.js';
 import type { Cluster } from './cluster.js';
 import type { GroupChecker } from './group-checker.js';
 import type { SimulatedNode } from './node.js';
@@ -46,7 +46,7 @@ export class FaultBudget {
   }
 
   /** The meta group's configuration, or null if it may be changing or its members disagree about it. */
-  get stableConf(): Configuration | null {
+  get stableConf(): RaftConfiguration | null {
     if (this.#isMembershipChanging()) return null;
     const nodesWithConf = this.#cluster.nodes.filter(({ conf }) => conf !== null);
     const leader = nodesWithConf.find(({ id }) => id === this.#cluster.leader());
@@ -56,7 +56,7 @@ export class FaultBudget {
   }
 
   /** Returns the nodes that are members of `conf`. */
-  membersOf(conf: Configuration): SimulatedNode[] {
+  membersOf(conf: RaftConfiguration): SimulatedNode[] {
     return this.#cluster.nodes.filter(({ id }) => conf.includes(id));
   }
 
@@ -101,7 +101,7 @@ export class FaultBudget {
    * Returns the shard's configuration. Returns null if it is changing, if the replicas disagree about it, or if a voter
    * whose disk still exists is down or has applied nothing.
    */
-  #stableConfOf({ group, replicas }: GroupChecker): Configuration | null {
+  #stableConfOf({ group, replicas }: GroupChecker): RaftConfiguration | null {
     const running = replicas.filter(({ node: { multiRaft } }) =>
       multiRaft?.replicas.some(({ groupId }) => groupId === group),
     );
@@ -190,7 +190,7 @@ function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);
 }
 
-function isSameConf(one: Configuration | null, other: Configuration): boolean {
-  const serialize = (conf: Configuration | null): string => `${conf?.voters} ${conf?.outgoing} ${conf?.learners}`;
+function isSameConf(one: RaftConfiguration | null, other: RaftConfiguration): boolean {
+  const serialize = (conf: RaftConfiguration | null): string => `${conf?.voters} ${conf?.outgoing} ${conf?.learners}`;
   return serialize(one) === serialize(other);
 }

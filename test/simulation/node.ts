@@ -10,7 +10,7 @@ import type { MultiRaft } from '../../ts/multiraft/multi-raft.js';
 import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/multiraft/options.js';
 import type { PeerEvents } from '../../ts/multiraft/peers/events.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
-import type { Configuration, RaftNode } from '../../ts/raft/index.js';
+import type { RaftConfiguration, RaftNode } from '../../ts/raft/index.js';
 import { StorageDriver } from '../../ts/simulation/storage-driver.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
@@ -85,7 +85,7 @@ export class SimulatedNode extends SimulatedDisk {
   /** The fatal error of the current process, if any. */
   failure: EraftError | null = null;
   /** The meta group's configuration, as the node last knew it. */
-  conf: Configuration | null = null;
+  conf: RaftConfiguration | null = null;
   /**
    * The startup in progress, or null. For a joining node it takes virtual time, because the node waits for the
    * cluster's response.

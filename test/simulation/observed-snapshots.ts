@@ -1,4 +1,4 @@
-import type { SnapshotStore, StateMachine } from '../../ts/storage/index.js';
+import type { KvStateMachine, SnapshotStore } from '../../ts/storage/index.js';
 import type { ReplicaTracker } from './replica-tracker.js';
 import type { ResponseCallbacks } from './response-callbacks.js';
 import type { StorageObserver } from './storage-observer.js';
@@ -32,7 +32,7 @@ export class ObservedSnapshots implements SnapshotStore {
    * Detects finished installations. No entries are applied during an installation, so it is done when the applied index
    * reaches the snapshot's index.
    */
-  pollInstalls(stateMachine: StateMachine): void {
+  pollInstalls(stateMachine: KvStateMachine): void {
     if (this.#installing.size === 0) return;
     for (const [group, index] of this.#installing) {
       if (stateMachine.appliedIndex(group) < index) continue;

@@ -1,17 +1,17 @@
-import type { GroupRange, StateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
+import type { GroupRange, KvStateMachine, TransactionLockInfo } from '../../ts/storage/index.js';
 import type { StorageObserver } from './storage-observer.js';
 
 /**
  * Wraps the storage engine's state machine for the simulator. There the engine has no threads, and its background work
  * runs only when the simulated disk is told about it. Each call that may queue such work therefore calls
- * `onWorkQueued`. All calls are passed through unchanged, and `StateMachine` documents them. A `tag` matches an
+ * `onWorkQueued`. All calls are passed through unchanged, and `KvStateMachine` documents them. A `tag` matches an
  * asynchronous call to its response.
  */
-export class ObservedStateMachine implements StateMachine {
-  readonly #inner: StateMachine;
+export class ObservedStateMachine implements KvStateMachine {
+  readonly #inner: KvStateMachine;
   readonly #observer: StorageObserver;
 
-  constructor(inner: StateMachine, observer: StorageObserver) {
+  constructor(inner: KvStateMachine, observer: StorageObserver) {
     this.#inner = inner;
     this.#observer = observer;
   }
@@ -47,7 +47,7 @@ export class ObservedStateMachine implements StateMachine {
     return this.#inner.takeResults(out, outStart);
   }
 
-  read(...args: Parameters<StateMachine['read']>): number {
+  read(...args: Parameters<KvStateMachine['read']>): number {
     const bytes = this.#inner.read(...args);
     this.#observer.onWorkQueued();
     return bytes;
@@ -94,7 +94,7 @@ export class ObservedStateMachine implements StateMachine {
     return this.#inner.pinCrossShardSnapshot(snapshotId, group);
   }
 
-  pinnedWriteSet(...args: Parameters<StateMachine['pinnedWriteSet']>): Uint8Array {
+  pinnedWriteSet(...args: Parameters<KvStateMachine['pinnedWriteSet']>): Uint8Array {
     return this.#inner.pinnedWriteSet(...args);
   }
 

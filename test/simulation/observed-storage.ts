@@ -8,10 +8,10 @@ import type {
   DurableLog,
   GroupRecovery,
   IncarnationStore,
+  KvStateMachine,
   LogStore,
   ReplicaTombstone,
   SplitChild,
-  StateMachine,
   Storage,
   StorageDigest,
   StorageIdentity,
@@ -28,7 +28,7 @@ import type { StorageObserver } from './storage-observer.js';
 
 export class ObservedStorage implements Storage {
   readonly log: LogStore;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly snapshots: ObservedSnapshots;
   readonly leases: ObservedLeases;
   readonly #inner: Storage;

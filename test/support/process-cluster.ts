@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Client, type ClientOptions } from '../../ts/client.js';
-import type { NodeStatus } from '../../ts/kv/status/status.js';
+import type { FullNodeStatus } from '../../ts/kv/status/status.js';
 import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
 
@@ -331,11 +331,11 @@ function describeSockets({ clientPort, peerPort }: NodeProcess): string {
  * Returns the node's own entry in its status response, or undefined if the request fails. Works on a partitioned node
  * too.
  */
-async function fetchOwnStatus(node: NodeProcess): Promise<NodeStatus | undefined> {
+async function fetchOwnStatus(node: NodeProcess): Promise<FullNodeStatus | undefined> {
   const url = `http://127.0.0.1:${node.clientPort}/v1/status`;
   const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
   if (!response?.ok) return undefined;
-  const { nodes } = (await response.json()) as { nodes: NodeStatus[] };
+  const { nodes } = (await response.json()) as { nodes: FullNodeStatus[] };
   return nodes.find((candidate) => candidate.id === node.id);
 }
 

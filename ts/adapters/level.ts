@@ -8,7 +8,7 @@ import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { contains, type KeyRange, overlaps } from '../base/key-range.js';
-import { PendingCalls } from '../base/pending-calls.js';
+import { UnsettledPromises } from '../base/unsettled-promises.js';
 import { assertNoCollection } from '../client/entry.js';
 import type { KeyValue } from '../client/key-value.js';
 import { prefixOrAllKeys } from '../client/range.js';
@@ -74,7 +74,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    */
   #kv!: KeyValue;
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
-  readonly #inFlight = new PendingCalls();
+  readonly #inFlight = new UnsettledPromises();
   /** The iterators that have no snapshot yet and that no write waits for, with their ranges. */
   readonly #openingIterators = new Map<LevelIterator, KeyRange>();
   /** The iterators that have no first page yet, oldest first. The oldest `STARTING_ITERATORS_MAX` have been started. */

@@ -28,14 +28,14 @@ type ByteStream = AsyncIterable<Uint8Array>;
  */
 export type BackupWriter = (bytes: ByteStream) => Promise<void>;
 
-export type BackupTarget =
+export type BackupOutput =
   | { readonly kind: 'stream'; readonly name: string; readonly write: BackupWriter }
   | { readonly kind: 'file'; readonly path: string; readonly partialPath: string; readonly write: BackupWriter };
 
 const STDOUT_PATHS = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
 
 /** @throws UsageError if the destination is a terminal, a directory, or an existing file and `force` is false. */
-export function resolveBackupTarget(destination: string, force: boolean, { stdout }: Io): BackupTarget {
+export function resolveBackupTarget(destination: string, force: boolean, { stdout }: Io): BackupOutput {
   if (STDOUT_PATHS.includes(destination)) {
     if (stdout.isTTY === true)
       throw new UsageError(

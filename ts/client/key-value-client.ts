@@ -16,7 +16,7 @@ import { RAW_ENTRIES } from './entry-codec.js';
 import type { CallOptions, Encoding, RedisOptions, RedisReply, RedisWord } from './key-value.js';
 import { LockClient } from './lock.js';
 import { InflightLimiter, type Lane, PipelinePool } from './pipeline.js';
-import { CachedReads, type ReadCached } from './reads/cached-reads.js';
+import { CachedReadBudget, type ReadCached } from './reads/cached-read-budget.js';
 import { CrossShardReads } from './reads/cross-shard-reads.js';
 import { ReadBacklog, ReadPipeline } from './reads/pipeline.js';
 import { ReadRouter } from './reads/router.js';
@@ -230,7 +230,7 @@ function createComponents(options: KeyValueClientOptions) {
   const readPipelines = new PipelinePool(turn, createReadPipeline, () => channel.isUp);
   const crossShard = new CrossShardReads(channel, pending, turn, shardMap, singleRequests, readPipelines, readBacklog);
   const reads = new ReadRouter(readPipelines, crossShard, readBacklog, shardMap, pending, turn);
-  const cachedReads = options.readCached && new CachedReads(options.readCached);
+  const cachedReads = options.readCached && new CachedReadBudget(options.readCached);
   const scanner = new Scanner(channel, singleRequests, shardMap, lifecycle, clock, timeoutMs, traceSource);
   const backend = new TransactionBackend(reads, writes, scanner, lifecycle, turn);
   const transactions = new TransactionRunner(backend, lifecycle, keepAliveClock, random, timeoutMs);

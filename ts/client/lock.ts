@@ -138,13 +138,13 @@ export class LockClient {
     return (await this.#deps.changeLog.submitCommand(command, this.#deps.clock.now() + timeoutMs)).number === 1;
   }
 
-  #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockRequest {
+  #createRequest(name: Bytes, ttlMs: number, signal: AbortSignal | undefined): LockAcquisition {
     // The id is 16 random bytes. `generateSessionSecret` is used only as a source of 8 random bytes.
     const id = Buffer.concat([
       generateSessionSecret(this.#deps.secretRandom),
       generateSessionSecret(this.#deps.secretRandom),
     ]);
-    return new LockRequest(this.#deps, id, copyBytes(name), ttlMs, signal);
+    return new LockAcquisition(this.#deps, id, copyBytes(name), ttlMs, signal);
   }
 }
 
@@ -153,7 +153,7 @@ function lostError(name: Uint8Array, detail: string): EraftError {
 }
 
 /** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
-class LockRequest {
+class LockAcquisition {
   readonly #deps: LockDeps;
   readonly #name: Uint8Array;
   readonly #ttlMs: number;

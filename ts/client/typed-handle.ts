@@ -63,7 +63,7 @@ import {
 } from './options.js';
 import { putAll } from './put-all.js';
 import { validateDeleteRange } from './range.js';
-import type { CachedReads } from './reads/cached-reads.js';
+import type { CachedReadBudget } from './reads/cached-read-budget.js';
 import { ReadCall, type ReadResultKind } from './reads/call.js';
 import type { ReadRouter } from './reads/router.js';
 import type { Scanner } from './reads/scan.js';
@@ -93,7 +93,7 @@ import { conditionCommand, keyConditionCommand, operationCommand } from './write
 export interface KeyValueServices {
   readonly reads: ReadRouter;
   /** Serves `get` synchronously from the memory of a node in this process. Undefined for a network client. */
-  readonly cachedReads: CachedReads | undefined;
+  readonly cachedReads: CachedReadBudget | undefined;
   readonly locks: LockClient;
   readonly writes: WriteRouter;
   readonly backlog: WriteBacklog;

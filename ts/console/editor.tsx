@@ -6,7 +6,7 @@ import { errorMessage, HttpError, isOutcomeUnknown, requestJson } from './api.js
 import { escapeBytes, fromJsonBytes, isPlainText, preview, startsWith, toJsonBytes, unescapeBytes } from './bytes.js';
 import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 import { Elements } from './elements.js';
-import { type Entry, formatExpiry } from './entries.js';
+import { type DisplayedEntry, formatExpiry } from './entries.js';
 import { formatJson } from './format-json.js';
 import { keysLink } from './route.js';
 
@@ -14,11 +14,11 @@ import { keysLink } from './route.js';
 const EDITABLE_LENGTH_MAX = 200_000;
 
 /** The current state of the key after a conditional write failed. Null if the key was deleted. */
-type ConflictingEntry = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
+type ConflictingEntry = (Pick<DisplayedEntry, 'revision'> & Partial<DisplayedEntry>) | null;
 
 interface EditorProps {
   /** Undefined when a new key is being created. */
-  readonly entry: Entry | undefined;
+  readonly entry: DisplayedEntry | undefined;
   /** The prefix that is being listed. It is the initial text of the key field for a new key. */
   readonly prefix: string;
   /** The key prefixes that the user may write. */
@@ -116,7 +116,7 @@ function KeyViewer({
   text,
   onClose,
 }: {
-  entry: Entry;
+  entry: DisplayedEntry;
   prefix: string;
   text: string;
   onClose: () => void;
@@ -146,7 +146,7 @@ function KeyViewer({
 }
 
 /** The formatted JSON is only displayed, so that saving never changes the white space of a value. */
-function EntryDetails({ entry, prefix }: { entry: Entry; prefix: string }) {
+function EntryDetails({ entry, prefix }: { entry: DisplayedEntry; prefix: string }) {
   const { key, value } = entry;
   const json = useMemo(
     () => (isPlainText(value) && value.length <= EDITABLE_LENGTH_MAX ? formatJson(value) : undefined),
@@ -180,7 +180,7 @@ function ignoreDoubleClick(event: MouseEvent): void {
  * Writes the key only if it is unchanged. `conflict` is undefined until that condition fails. It then holds the key's
  * current state, which the next attempt expects instead.
  */
-function useConditionalWrite(entry: Entry | undefined, onDone: () => void) {
+function useConditionalWrite(entry: DisplayedEntry | undefined, onDone: () => void) {
   const [conflict, setConflict] = useState<ConflictingEntry>();
   const [failure, setFailure] = useState('');
   const [isBusy, setBusy] = useState(false);

@@ -11,7 +11,7 @@ const CHANGES_MAX = 100;
 const UPDATE_INTERVAL_MS = 250;
 
 /** A key with its value. `revision` is the version number of the key's last write. */
-export interface Entry {
+export interface DisplayedEntry {
   readonly key: JsonBytes;
   /** Empty for a collection. */
   readonly value: JsonBytes;
@@ -21,14 +21,14 @@ export interface Entry {
   readonly expiresAtMs?: number | undefined;
 }
 
-export function formatExpiry({ expiresAtMs }: Entry): string {
+export function formatExpiry({ expiresAtMs }: DisplayedEntry): string {
   if (expiresAtMs === undefined) return 'never';
   const remainingMs = expiresAtMs - Date.now();
   return remainingMs > 0 ? `in ${formatDuration(remainingMs)}` : 'expired';
 }
 
 export interface Listing {
-  readonly entries: readonly (Entry & { readonly bytes: number })[];
+  readonly entries: readonly (DisplayedEntry & { readonly bytes: number })[];
   readonly hasMore: boolean;
   /** True if no leader responded, and the entries come from a stale read on one node. */
   readonly isStale: boolean;
@@ -40,7 +40,7 @@ export function listEntries(prefix: string, after: JsonBytes | undefined): Promi
   return listRange(range);
 }
 
-export async function getEntry(key: string): Promise<Entry | undefined> {
+export async function getEntry(key: string): Promise<DisplayedEntry | undefined> {
   const bound = encodeQueryBytes(unescapeBytes(key));
   return (await listRange(`gte=${bound}&lte=${bound}`)).entries[0];
 }
@@ -60,7 +60,7 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   let chars = 0;
   for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES_MAX + 1}`))) {
     if (entries.length === PAGE_ENTRIES_MAX || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
-    const entry: (Entry & { ttlMs?: number }) | { error: HttpError['body'] } = JSON.parse(line);
+    const entry: (DisplayedEntry & { ttlMs?: number }) | { error: HttpError['body'] } = JSON.parse(line);
     if ('error' in entry) throw new HttpError(503, entry.error);
     const expiresAtMs = entry.ttlMs === undefined ? undefined : Date.now() + entry.ttlMs;
     const { value = '' } = entry;
@@ -70,7 +70,7 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   return { entries, hasMore: false };
 }
 
-export interface Change {
+export interface KeyChange {
   /** The position of the change in this watch, starting at 1. */
   readonly sequence: number;
   readonly time: string;
@@ -82,7 +82,7 @@ export interface Change {
 export interface WatchState {
   readonly statusText: string;
   /** The most recent changes, newest first. */
-  readonly changes: readonly Change[];
+  readonly changes: readonly KeyChange[];
 }
 
 /**
@@ -125,7 +125,10 @@ export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) =
   };
 }
 
-function prependChanges(batch: readonly Partial<Entry>[], previous: readonly Change[]): readonly Change[] {
+function prependChanges(
+  batch: readonly Partial<DisplayedEntry>[],
+  previous: readonly KeyChange[],
+): readonly KeyChange[] {
   // Skip the `reset` and `ready` markers, which have no key.
   const keyChanges = batch.filter(({ key }) => key !== undefined);
   const lastSequence = (previous[0]?.sequence ?? 0) + keyChanges.length;

@@ -8,7 +8,7 @@ import { escapeBytes, preview } from './bytes.js';
 import { formSubmitHandler, Pager, RAW_INPUT_ATTRIBUTES, TableHead } from './components.js';
 import { KeyEditor } from './editor.js';
 import {
-  type Entry,
+  type DisplayedEntry,
   formatExpiry,
   getEntry,
   type Listing,
@@ -17,7 +17,7 @@ import {
   watchPrefix,
 } from './entries.js';
 import { PrefixTree } from './prefix-tree.js';
-import { keysLink, type Route, useRoute } from './route.js';
+import { type ConsoleRoute, keysLink, useRoute } from './route.js';
 
 /** The minimum interval between reloads of the list while keys keep changing. */
 const RELOAD_MS = 500;
@@ -147,9 +147,9 @@ function SearchForm({ prefix, onShow, isWatching, onWatch }: SearchFormProps) {
 }
 
 /** Opens the key that the URL names, and keeps the open key in the URL. */
-function useEditor(route: Route, prefix: string) {
+function useEditor(route: ConsoleRoute, prefix: string) {
   // Undefined while the editor is closed. Without an `entry`, the editor creates a new key.
-  const [state, setState] = useState<{ entry: Entry | undefined }>();
+  const [state, setState] = useState<{ entry: DisplayedEntry | undefined }>();
   const [failure, setFailure] = useState<string>();
   // Identifies the latest request to open a key, so that late responses to earlier ones are ignored.
   const latest = useRef<object | undefined>(undefined);
@@ -171,7 +171,7 @@ function useEditor(route: Route, prefix: string) {
       latest.current = undefined;
     };
   }, [route]);
-  const open = (entry?: Entry): void => {
+  const open = (entry?: DisplayedEntry): void => {
     show({ entry });
     history.replaceState(null, '', keysLink(prefix, entry && escapeBytes(entry.key)));
   };
@@ -216,7 +216,7 @@ function useListing(position: ListPosition, watchState: WatchState | undefined):
   return loaded;
 }
 
-function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) => void }) {
+function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: DisplayedEntry) => void }) {
   return (
     <table class="entries">
       <TableHead names={['Key', 'Value', 'Expires', 'Size', 'Revision']} />

@@ -2,14 +2,14 @@
 // as a link. Keys and prefixes are escaped as they are displayed (bytes.ts).
 import { useLayoutEffect, useState } from 'preact/hooks';
 
-export interface Route {
+export interface ConsoleRoute {
   /** Such as `#keys`. */
   readonly view: string;
   readonly parameters: URLSearchParams;
 }
 
 /** Returns a new object after each navigation. */
-export function useRoute(): Route {
+export function useRoute(): ConsoleRoute {
   const [route, setRoute] = useState(currentRoute);
   useLayoutEffect(() => {
     const onHashChange = (): void => setRoute(currentRoute());
@@ -19,7 +19,7 @@ export function useRoute(): Route {
   return route;
 }
 
-function currentRoute(): Route {
+function currentRoute(): ConsoleRoute {
   const [view = ''] = location.hash.split('?');
   return { view, parameters: new URLSearchParams(location.hash.slice(view.length)) };
 }

@@ -12,7 +12,7 @@ import { safeLogger } from '../base/user-callbacks.js';
 import { closedError } from '../client/call.js';
 import { KeyValueClient } from '../client/key-value-client.js';
 import { validateFlag } from '../client/options.js';
-import type { ReadCached } from '../client/reads/cached-reads.js';
+import type { ReadCached } from '../client/reads/cached-read-budget.js';
 import { validateKey } from '../client/size-errors.js';
 import type { KvNodeOptions } from '../kv/kv-node.js';
 import { validateReadLeaseOption } from '../kv/node-options.js';

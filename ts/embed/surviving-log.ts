@@ -1,5 +1,5 @@
 import { decodeGroupConf, type GroupConf, initialConf } from '../proto/group-conf.js';
-import type { GroupRecovery, Snapshot } from '../storage/index.js';
+import type { GroupRecovery, SnapshotFile } from '../storage/index.js';
 
 /**
  * The last position and membership of one Raft group's log in a data directory. Unsafe recovery (recovery.ts) uses it
@@ -24,7 +24,7 @@ export interface SurvivingLog {
  */
 export function survivingLogOf(
   groupState: GroupRecovery,
-  latestSnapshot: Snapshot | null,
+  latestSnapshot: SnapshotFile | null,
   nodeId: number,
 ): SurvivingLog {
   const { lastIndex, confRecords } = groupState;

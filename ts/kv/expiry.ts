@@ -4,7 +4,7 @@ import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { RequestTags } from '../multiraft/request-tags.js';
 import { COMMAND, decodeBatchSummary, encodeSingleCommand } from '../proto/command-batch.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
-import type { StateMachine } from '../storage/index.js';
+import type { KvStateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
 import { mayHaveDowntimePending } from './reads/local-reads.js';
 
@@ -37,7 +37,7 @@ function logTimeFrame(group: number): Uint8Array {
 
 interface KeyExpiryDeps {
   readonly tags: RequestTags;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly client: InternalClient;
 }

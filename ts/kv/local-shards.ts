@@ -13,7 +13,7 @@ import type { ReadExecutor } from './reads/read-executor.js';
 import type { ReadQueue } from './reads/read-queue.js';
 import type { ScanHandler } from './reads/scan-handler.js';
 import type { LeaderDispatcher } from './routing/leader-dispatcher.js';
-import type { Shard } from './shard.js';
+import type { LocalShard } from './shard.js';
 import type { ResultDispatcher } from './write-pipeline.js';
 
 const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
@@ -21,7 +21,7 @@ const BLOCKED_TRANSACTIONS_LISTED_MAX = 32;
 interface LocalShardsDeps {
   readonly cluster: ClusterView;
   readonly dispatcher: LeaderDispatcher;
-  readonly shards: ReadonlyMap<number, Shard>;
+  readonly shards: ReadonlyMap<number, LocalShard>;
   readonly results: ResultDispatcher;
   readonly readExecutor: ReadExecutor;
   readonly scans: ScanHandler;
@@ -46,9 +46,9 @@ export class LocalShards {
    *
    * 1. Find the shard's leader. On any other node, the request is forwarded or waits.
    * 2. Leave a batch that spans shards, or a step of one, to the two-phase commit.
-   * 3. Validate the batch, and add it to this turn's log entry (`WritePipeline.propose`).
-   * 4. `EventLoop.turn` appends that entry (`WritePipeline.onProposed`), replicates, commits and executes it.
-   * 5. Respond with the batch's result (`WritePipeline.onResults`).
+   * 3. Validate the batch, and add it to this turn's log entry (`LeaderWritePipeline.propose`).
+   * 4. `EventLoop.turn` appends that entry (`LeaderWritePipeline.onProposed`), replicates, commits and executes it.
+   * 5. Respond with the batch's result (`LeaderWritePipeline.onResults`).
    */
   write(frame: Uint8Array, pending: PendingRequest): void {
     const shard = this.leaderOrForward(frame, pending);
@@ -161,13 +161,13 @@ export class LocalShards {
   }
 
   /** Returns the shard if this node leads it. Otherwise the dispatcher takes the request. */
-  leaderOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+  leaderOrForward(frame: Uint8Array, pending: PendingRequest): LocalShard | undefined {
     const shard = this.#localOrForward(frame, pending);
     return shard && this.#deps.dispatcher.serveOrForward(frame, pending, shard.replica) ? shard : undefined;
   }
 
   /** Returns the shard if its local data may be read. Otherwise the dispatcher takes the request. */
-  #readableOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+  #readableOrForward(frame: Uint8Array, pending: PendingRequest): LocalShard | undefined {
     const shard = this.#localOrForward(frame, pending);
     if (shard === undefined || !shard.replica.isDiverged) return shard;
     // A consistency check found that this replica's data differs from a quorum's, so this call never lets it serve.
@@ -176,7 +176,7 @@ export class LocalShards {
   }
 
   /** Returns the shard if it has a usable replica on this node. Otherwise the dispatcher takes the request. */
-  #localOrForward(frame: Uint8Array, pending: PendingRequest): Shard | undefined {
+  #localOrForward(frame: Uint8Array, pending: PendingRequest): LocalShard | undefined {
     const shard = this.#deps.shards.get(pending.group);
     if (shard !== undefined && this.#isUsable(shard.replica, frame)) return shard;
     this.#deps.dispatcher.forward(frame, pending);

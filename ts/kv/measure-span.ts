@@ -1,7 +1,7 @@
 // Counts the keys and bytes of a shard, one bounded span at a time.
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { UINT32_MAX } from '../base/limits.js';
-import type { StateMachine } from '../storage/index.js';
+import type { KvStateMachine } from '../storage/index.js';
 import { readFromStorage, type StorageReadDeps } from './storage-read.js';
 
 /** A run of consecutive keys in a shard. Expired keys do not count. */
@@ -14,7 +14,7 @@ export interface MeasuredSpan {
 }
 
 export interface MeasureSpanDeps extends StorageReadDeps {
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
 }
 
 /**

@@ -6,7 +6,7 @@ import type { TurnRequests } from '../multiraft/cluster-view.js';
 import type { ReplicaHandle } from '../multiraft/replica-handle.js';
 import type { RequestTags } from '../multiraft/request-tags.js';
 import { encodeFrame, FRAME } from '../proto/frame.js';
-import type { StateMachine } from '../storage/index.js';
+import type { KvStateMachine } from '../storage/index.js';
 import type { InternalClient } from './internal-client.js';
 
 /** The time from a write to the sweep that it causes, and from a failed step to its retry. */
@@ -28,7 +28,7 @@ interface Sweep {
 interface PageReclaimerDeps {
   readonly tags: RequestTags;
   readonly turns: TurnRequests;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly client: InternalClient;
 }

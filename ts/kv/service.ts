@@ -47,7 +47,7 @@ import { encodeShardMap, type ShardMap } from '../proto/shard-map.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import type { TlsContext } from '../tls/tls.js';
-import type { JoinRequest, Network } from '../transport/network.js';
+import type { JoinConnection, Network } from '../transport/network.js';
 import { Autopilot } from './admin/autopilot.js';
 import { LoadReporter } from './admin/load-reporter.js';
 import { MembershipHandler } from './admin/membership-handler.js';
@@ -96,7 +96,7 @@ import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
 import { LeaderTracker } from './routing/leader-tracker.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
 import { Router } from './routing/router.js';
-import { Shard } from './shard.js';
+import { LocalShard } from './shard.js';
 import { SizeSplitCheck } from './split/by-size.js';
 import { LoadMeter } from './split/load-meter.js';
 import { ShardSplitMonitor } from './split/shard-monitor.js';
@@ -104,13 +104,13 @@ import { AutoSplitter } from './split/splitter.js';
 import type { Counters, Gauges } from './status/metrics.js';
 import { Readiness } from './status/readiness.js';
 import { ShardUsageMonitor } from './status/shard-usage.js';
-import { type ClusterStatus, type NodeRole, type NodeStatus, roleOf } from './status/status.js';
+import { type FullClusterStatus, type FullNodeStatus, type NodeRole, roleOf } from './status/status.js';
 import { StatusCollector } from './status/status-collector.js';
 import type { VitalSigns } from './status/vital-signs.js';
 import { StepSender } from './txn/steps.js';
 import { Transactions } from './txn/transactions.js';
 import { ChangeFeed } from './watch/change-feed.js';
-import { ResultDispatcher, WritePipeline } from './write-pipeline.js';
+import { LeaderWritePipeline, ResultDispatcher } from './write-pipeline.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
@@ -172,7 +172,7 @@ export class KvService implements MultiRaftService {
   readonly #handshakes: HandshakeHandler;
   readonly #peerRequesters: PeerRequesters;
   /** The shards that have a replica on this node, by group. */
-  readonly #shards = new Map<number, Shard>();
+  readonly #shards = new Map<number, LocalShard>();
   readonly #results: ResultDispatcher;
   readonly #readExecutor: ReadExecutor;
   readonly #readSnapshots: ReadSnapshotTracker;
@@ -480,7 +480,7 @@ export class KvService implements MultiRaftService {
     return roleOf(this.#cluster);
   }
 
-  status(): NodeStatus {
+  status(): FullNodeStatus {
     return this.#statusCollector.localStatus();
   }
 
@@ -488,14 +488,14 @@ export class KvService implements MultiRaftService {
    * Collects the status of every node over the peer connections. Nodes that do not respond in time are marked
    * unreachable. Never rejects.
    */
-  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<ClusterStatus> {
+  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<FullClusterStatus> {
     return this.#statusCollector.clusterStatus(timeoutMs, withUsage);
   }
 
   /**
    * Returns only the `nodes` of the cluster status. This is much cheaper than `clusterStatus` if there are many shards.
    */
-  nodeStatuses(): Promise<readonly NodeStatus[]> {
+  nodeStatuses(): Promise<readonly FullNodeStatus[]> {
     return this.#statusCollector.nodeStatuses();
   }
 
@@ -592,7 +592,7 @@ export class KvService implements MultiRaftService {
     this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, forwardId), deadlineMs, relayTo);
   }
 
-  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
+  onJoinRequest(frame: Uint8Array, connection: JoinConnection): void {
     handleJoinRequest(this.access, this.#router, frame, connection);
   }
 
@@ -654,7 +654,7 @@ export class KvService implements MultiRaftService {
     pending.reply(encodeConsistencyReply(reply, pending.group, pending.requestId));
   }
 
-  #createShard(replica: ReplicaHandle): Shard {
+  #createShard(replica: ReplicaHandle): LocalShard {
     const { cluster, turns, tags, bufferPool, wallClocks, storage, network, counters } = this.#deps;
     const { log, stateMachine } = storage;
     const { random, limits } = this.#settings;
@@ -664,7 +664,7 @@ export class KvService implements MultiRaftService {
     const client = this.#client;
     const executor = this.#readExecutor;
     const meter = new LoadMeter(random);
-    const writes = new WritePipeline({ log, clock, counters, proposalBudget, txnStepBudget }, replica, meter);
+    const writes = new LeaderWritePipeline({ log, clock, counters, proposalBudget, txnStepBudget }, replica, meter);
     const lockQueue = new LockQueue(replica.groupId, () => wallClocks.now().earliest);
     const blockedRequests = new BlockedRequests(replica, lockQueue, lockWaitBudget, clock, this.#router);
     const transactions = new Transactions({
@@ -703,7 +703,7 @@ export class KvService implements MultiRaftService {
     const leaderHints = this.#leaders.track(replica);
     const dispatcher = this.#dispatcher;
     const results = this.#results;
-    return new Shard(
+    return new LocalShard(
       {
         writes,
         reads,
@@ -744,7 +744,7 @@ export class KvService implements MultiRaftService {
     const clock = this.#clock;
     const createSizeCheck = (group: number, meter: LoadMeter, limitBytes: number) =>
       new SizeSplitCheck({ turns, tags, stateMachine, clock }, group, meter, limitBytes);
-    const createMonitor = (shard: Shard, range: GroupRange) =>
+    const createMonitor = (shard: LocalShard, range: GroupRange) =>
       new ShardSplitMonitor({ cluster, clock, limits, client: this.#client, createSizeCheck }, shard, range);
     // A cluster that runs an application's own state machine is never split, because each node needs all commands.
     const splittableShards = clusterKindOf(identity.bootstrapId) === 'stateMachine' ? new Map() : this.#shards;

@@ -12,13 +12,13 @@ import type { LeaderHints } from './routing/leader-hints.js';
 import type { LoadMeter } from './split/load-meter.js';
 import type { Transactions } from './txn/transactions.js';
 import type { ChangeFeed } from './watch/change-feed.js';
-import type { ResultDispatcher, WritePipeline } from './write-pipeline.js';
+import type { LeaderWritePipeline, ResultDispatcher } from './write-pipeline.js';
 
 const REPLICA_MOVED_MESSAGE =
   'the replica that was handling the write moved to another node. The write may have been applied';
 
 interface ShardDeps {
-  readonly writes: WritePipeline;
+  readonly writes: LeaderWritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
   readonly blockedRequests: BlockedRequests;
@@ -36,9 +36,9 @@ interface ShardDeps {
  * The key-value service's state for one shard that has a replica on this node: its pending writes, reads, transactions
  * and watches. Receives the replica's Raft events, and passes them on to those components.
  */
-export class Shard implements ReplicaListener {
+export class LocalShard implements ReplicaListener {
   readonly replica: ReplicaHandle;
-  readonly writes: WritePipeline;
+  readonly writes: LeaderWritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
   /** The leader's id and address, as reported to clients. */
@@ -81,7 +81,7 @@ export class Shard implements ReplicaListener {
     this.#changeFeed?.onApplied();
   }
 
-  /** Sends the waiting reads and watches to another replica. `WritePipeline` withholds the results of writes. */
+  /** Sends the waiting reads and watches to another replica. `LeaderWritePipeline` withholds the results of writes. */
   onDiverged(): void {
     for (const component of [this.reads, this.#changeFeed]) component?.failAll(() => this.leaderHints.notLeaderError());
     this.#changeFeed = null;

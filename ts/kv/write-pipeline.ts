@@ -8,7 +8,7 @@ import { COMMAND, countRangeConditions, hasCommandKind } from '../proto/command-
 import { FRAME, FRAME_HEADER_BYTES, frameBody, writeFrameHeader } from '../proto/frame.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
-import { type LogStore, ResultCursor, type StateMachine } from '../storage/index.js';
+import { type KvStateMachine, type LogStore, ResultCursor } from '../storage/index.js';
 import type { PendingRequest, RequestBudget } from './pending-request.js';
 import type { LoadMeter } from './split/load-meter.js';
 import type { Counters } from './status/metrics.js';
@@ -39,7 +39,7 @@ export interface WritePipelineDeps {
  * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
  * another leader's entry at an index where it had proposed its own.
  */
-export class WritePipeline {
+export class LeaderWritePipeline {
   readonly #meter: LoadMeter;
   readonly #deps: WritePipelineDeps;
   readonly #replica: ReplicaHandle;
@@ -216,18 +216,18 @@ export class WritePipeline {
 
 /**
  * Collects the results of committed log entries from the state machine, which has one result queue for all groups.
- * Passes each result to its group's `WritePipeline`, which responds to the clients.
+ * Passes each result to its group's `LeaderWritePipeline`, which responds to the clients.
  */
 export class ResultDispatcher {
   readonly #results: ResultCursor;
   /** The pipelines whose proposals wait for results, by group. */
-  readonly #waiting = new Map<number, WritePipeline>();
+  readonly #waiting = new Map<number, LeaderWritePipeline>();
 
-  constructor(stateMachine: StateMachine) {
+  constructor(stateMachine: KvStateMachine) {
     this.#results = new ResultCursor(stateMachine);
   }
 
-  markWaiting(group: number, pipeline: WritePipeline): void {
+  markWaiting(group: number, pipeline: LeaderWritePipeline): void {
     this.#waiting.set(group, pipeline);
   }
 

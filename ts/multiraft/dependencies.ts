@@ -9,7 +9,7 @@ import type { LoadReport } from '../proto/control-messages.js';
 import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
-import type { JoinRequest, Network } from '../transport/network.js';
+import type { JoinConnection, Network } from '../transport/network.js';
 import type { BusyPoller } from './busy-poll.js';
 import type { NodeLimits, RaftTimeouts } from './options.js';
 import type { ReplicaHandle, ReplicaListener } from './replica-handle.js';
@@ -47,7 +47,7 @@ export interface MultiRaftService {
    * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol. The service
    * responds through `request`.
    */
-  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void;
+  onJoinRequest(frame: Uint8Array, connection: JoinConnection): void;
   /** Called on the meta group's leader with the load of a node, which may be this one. */
   onLoadReport(from: number, report: LoadReport): void;
   /** Called when a peer connects or disconnects. */

@@ -3,7 +3,7 @@
 import type { EraftError } from '../base/errors.js';
 import type { FeatureLevel } from '../base/feature-level.js';
 import type { GroupConf } from '../proto/group-conf.js';
-import type { Configuration } from '../raft/configuration.js';
+import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Health, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import type { Role } from '../raft/ready.js';
@@ -37,7 +37,7 @@ export interface ReplicaView {
   /** Why the leader's last append or snapshot message was invalid. Empty if it was valid. */
   readonly logConflict: string;
   /** The voters and learners at the end of the log, committed or not. */
-  readonly latestConf: Configuration;
+  readonly latestConf: RaftConfiguration;
   /** The voters with full disks, if they prevent this leader from committing. */
   readonly blockingFullDisks: readonly ReplicaId[];
   /** True if the replica was removed from this node, or the node has stopped. */

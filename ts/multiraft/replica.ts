@@ -11,7 +11,7 @@ import type { SnapshotFrame } from '../proto/snapshot-frames.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
-import type { Configuration } from '../raft/configuration.js';
+import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
@@ -356,7 +356,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#raft.installing;
   }
 
-  get latestConf(): Configuration {
+  get latestConf(): RaftConfiguration {
     return this.#raft.conf;
   }
 

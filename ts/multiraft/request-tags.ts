@@ -5,21 +5,21 @@ import type { Storage } from '../storage/index.js';
  * Handles a response of the storage engine. `status` is zero on success, and otherwise a numeric error code. The
  * payload `bytes[start, end)`, which after an error is its message, is valid only during the call.
  */
-export type ResponseHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
+export type StorageResponseHandler = (status: number, bytes: Uint8Array, start: number, end: number) => void;
 
 /**
  * Assigns a numeric tag to each asynchronous storage request. The response carries the tag, which identifies its
  * handler.
  */
 export class RequestTags {
-  readonly #handlers = new NumberMap<ResponseHandler>();
+  readonly #handlers = new NumberMap<StorageResponseHandler>();
   #nextTag = 1;
 
   get count(): number {
     return this.#handlers.size;
   }
 
-  register(handler: ResponseHandler): number {
+  register(handler: StorageResponseHandler): number {
     while (this.#handlers.has(this.#nextTag)) this.#advance();
     const tag = this.#nextTag;
     this.#advance();
@@ -28,7 +28,7 @@ export class RequestTags {
   }
 
   /** Frees `tag` and returns its handler. */
-  release(tag: number): ResponseHandler | undefined {
+  release(tag: number): StorageResponseHandler | undefined {
     return this.#handlers.remove(tag);
   }
 

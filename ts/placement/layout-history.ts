@@ -1,5 +1,5 @@
 import type { Logger } from '../base/logger.js';
-import type { Configuration, ShardInfo } from '../proto/placement.js';
+import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
 import { type SystemKeys, zeroPad } from './system-keys.js';
 
@@ -15,7 +15,7 @@ const SHARDS_PER_WRITE_MAX = 2_000;
  */
 const PRUNED_PER_CHANGE_MAX = 2;
 
-/** The stored versions of one shard. A version is the shard's `ShardInfo` as JSON, as of one layout. */
+/** The stored versions of one shard. A version is the shard's `WireShardInfo` as JSON, as of one layout. */
 interface ShardVersions {
   /** The numbers of the layouts in which a stored version was written, in ascending order. */
   readonly layoutNumbers: readonly number[];
@@ -24,7 +24,7 @@ interface ShardVersions {
 
 /**
  * The numbered history of the cluster's shard layouts. A layout lists the range and nodes of every shard; the API calls
- * it a `Configuration`.
+ * it a `WireConfiguration`.
  *
  * The history is stored in the cluster's metadata (system keys). Each layout has one empty key under `LAYOUT_PREFIX`
  * that claims its number, and one key under `SHARD_PREFIX` for each shard that changed in it.
@@ -45,8 +45,8 @@ export class LayoutHistory {
   }
 
   /** The shards of the latest layout, in no particular order. */
-  get shards(): readonly ShardInfo[] {
-    return [...this.#shards.values()].map(({ latestJson }) => JSON.parse(latestJson) as ShardInfo);
+  get shards(): readonly WireShardInfo[] {
+    return [...this.#shards.values()].map(({ latestJson }) => JSON.parse(latestJson) as WireShardInfo);
   }
 
   async load(): Promise<void> {
@@ -59,19 +59,19 @@ export class LayoutHistory {
   }
 
   /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
-  async read(layoutNumber: number): Promise<Configuration | null> {
+  async read(layoutNumber: number): Promise<WireConfiguration | null> {
     if (layoutNumber < 1 || layoutNumber > this.#latestNumber || layoutNumber <= this.#latestNumber - LAYOUTS_KEPT)
       return null;
     const jsonByShard = new Map<number, string>();
     for (const [shard, changedIn, json] of await this.#scanVersions())
       if (changedIn <= layoutNumber) jsonByShard.set(shard, json);
-    const startKeyOf = ({ start: key }: ShardInfo): Buffer => Buffer.from(key, 'base64');
-    const shards = [...jsonByShard.values()].map((json) => JSON.parse(json) as ShardInfo);
+    const startKeyOf = ({ start: key }: WireShardInfo): Buffer => Buffer.from(key, 'base64');
+    const shards = [...jsonByShard.values()].map((json) => JSON.parse(json) as WireShardInfo);
     return { number: layoutNumber, shards: shards.sort((a, b) => Buffer.compare(startKeyOf(a), startKeyOf(b))) };
   }
 
   /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
-  async record(shards: readonly ShardInfo[]): Promise<void> {
+  async record(shards: readonly WireShardInfo[]): Promise<void> {
     const serialized = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
     const changed = serialized
       .filter(([shard, json]) => this.#shards.get(shard)?.latestJson !== json)
@@ -102,7 +102,7 @@ export class LayoutHistory {
     for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
       const previous = this.#shards.get(shard);
       const hasMoved =
-        previous !== undefined && `${(JSON.parse(previous.latestJson) as ShardInfo).nodes}` !== `${nodes}`;
+        previous !== undefined && `${(JSON.parse(previous.latestJson) as WireShardInfo).nodes}` !== `${nodes}`;
       const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
       this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
         configuration: newNumber,

@@ -2,7 +2,12 @@ import { EraftError } from '../base/errors.js';
 import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
-import { type AutoSplitRequest, areSameNodes, type Configuration, type PlacementRequest } from '../proto/placement.js';
+import {
+  type AutoSplitRequest,
+  areSameNodes,
+  type PlacementRequest,
+  type WireConfiguration,
+} from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
 import type { LayoutHistory } from './layout-history.js';
@@ -14,7 +19,7 @@ import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, DEFAULT_REPLICATION_FACTOR, type PlacementView } from './view.js';
 
-export type RequestCallback = (outcome: EraftError | Configuration) => void;
+export type RequestCallback = (outcome: EraftError | WireConfiguration) => void;
 
 const PENDING_REQUESTS_MAX = 256;
 
@@ -108,7 +113,7 @@ export class PlacementRequests {
   async #processRequest(pending: PendingRequest): Promise<void> {
     const { isCallerWaiting, done } = pending;
     if (!this.#queue.has(pending)) return;
-    let outcome: EraftError | Configuration | null = null;
+    let outcome: EraftError | WireConfiguration | null = null;
     try {
       if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
       else this.#queue.delete(pending);
@@ -127,7 +132,7 @@ export class PlacementRequests {
    *
    * @throws {@link EraftError} if the request cannot succeed.
    */
-  async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
+  async #tryComplete(pending: PendingRequest): Promise<WireConfiguration | null> {
     const { request } = pending;
     // A `shards` request fetches the current layout, or the earlier layout with the number `at`.
     if (request.type !== 'shards' || request.at === undefined) {

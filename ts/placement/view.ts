@@ -1,6 +1,6 @@
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { Configuration, ShardInfo } from '../proto/placement.js';
+import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
@@ -52,9 +52,9 @@ export class PlacementView {
 
   /**
    * The current shard layout (the range and nodes of every shard), as known to this node. The API calls a layout a
-   * `Configuration`.
+   * `WireConfiguration`.
    */
-  get currentLayout(): Configuration {
+  get currentLayout(): WireConfiguration {
     const { shards } = this.#shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
     return { number: this.#history.latestNumber, shards: infos };
@@ -68,7 +68,7 @@ export class PlacementView {
     return { nodes: this.#cluster.nodes(), shards, replicationFactor: this.replicationFactor };
   }
 
-  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
+  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): WireShardInfo {
     const pinnedNodes = this.#overrides.pinnedNodes.get(group);
     return {
       shard: group,

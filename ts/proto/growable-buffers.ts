@@ -102,7 +102,7 @@ export class Uint32Buffer {
 const POOL_BYTES_MAX = 4 * 1024 * 1024;
 
 /** A pool of reusable buffers. A client needs one buffer for each shard that it addresses in a turn. */
-export class BufferPool<S extends { readonly allocatedBytes: number; clear(): void }> {
+export class ScratchPool<S extends { readonly allocatedBytes: number; clear(): void }> {
   readonly #create: () => S;
   readonly #free: S[] = [];
   #pooledBytes = 0;

@@ -20,11 +20,11 @@ import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import {
   type AppendReply,
-  type Entry,
   HEALTH,
   type Health,
   type HeartbeatReply,
   type LeaderMessage,
+  type LogEntry,
   type Message,
 } from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
@@ -255,7 +255,7 @@ export interface OutgoingMessage {
 export interface IncomingMessage {
   readonly group: number;
   readonly message: Message;
-  readonly entries: Entry[];
+  readonly entries: LogEntry[];
   readonly start: number;
   readonly end: number;
 }
@@ -400,7 +400,7 @@ function readMessage(head: Uint8Array, offset: number, start: number): IncomingM
   if (type === undefined) throw malformed(`unknown Raft message type ${head[offset] ?? 0}`);
   const flags = head[offset + 1] ?? 0;
   if (flags > FLAGS_MAX) throw malformed(`unknown Raft message flags ${flags}`);
-  const entries: Entry[] = [];
+  const entries: LogEntry[] = [];
   const message = readMessageFields(head, offset, type, flags, entries);
   if (message.from === 0 || message.to === 0) throw malformed('a Raft message has a zero sender or recipient id');
   const recordBytes = u32At(head, offset + 104);
@@ -418,7 +418,7 @@ function readMessageFields(
   offset: number,
   type: Message['type'],
   flags: number,
-  entries: Entry[],
+  entries: LogEntry[],
 ): Message {
   const granted = (flags & GRANTED) !== 0;
   const health = HEALTH[flags >> HEALTH_SHIFT] as Health;

@@ -42,7 +42,7 @@ export function readForce({ force }: Readonly<Record<string, unknown>>): Forceab
  * idempotent, so it can be retried. Keys are base64-encoded.
  */
 export type PlacementRequest =
-  /** Returns the current shard layout, or the earlier one whose `Configuration.number` is `at`. */
+  /** Returns the current shard layout, or the earlier one whose `WireConfiguration.number` is `at`. */
   | { readonly type: 'shards'; readonly at?: number | undefined }
   /** Splits a shard so that a new shard starts at `key`. */
   | ({ readonly type: 'split'; readonly key: string } & Forceable)
@@ -55,7 +55,7 @@ export type PlacementRequest =
   /** Sets the number of replicas per shard. */
   | ({ readonly type: 'replicas'; readonly count: number } & Forceable);
 
-export interface ShardInfo {
+export interface WireShardInfo {
   /** The shard's id, which is also the id of its Raft group. */
   readonly shard: number;
   /** The key range [start, end), base64-encoded. An empty bound means unbounded. */
@@ -79,10 +79,10 @@ export interface ShardInfo {
 }
 
 /** One version of the layout of all shards (not a Raft configuration). Every change increments `number`. */
-export interface Configuration {
+export interface WireConfiguration {
   readonly number: number;
   /** Sorted by `start`. */
-  readonly shards: readonly ShardInfo[];
+  readonly shards: readonly WireShardInfo[];
 }
 
 const JSON_BYTES_MAX = 32 * 1024 * 1024;
@@ -113,7 +113,7 @@ export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
 }
 
 /** Encodes a whole reply frame. */
-export function encodeConfiguration(configuration: Configuration, group: number, requestId: number): Uint8Array {
+export function encodeConfiguration(configuration: WireConfiguration, group: number, requestId: number): Uint8Array {
   return encodeJson(configuration, FRAME.configuration, group, requestId);
 }
 
@@ -153,8 +153,8 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeConfiguration(body: Uint8Array): Configuration {
-  const configuration = decodeJson(body, JSON_BYTES_MAX) as Configuration;
+export function decodeConfiguration(body: Uint8Array): WireConfiguration {
+  const configuration = decodeJson(body, JSON_BYTES_MAX) as WireConfiguration;
   if (isConfiguration(configuration)) return configuration;
   throw malformed('invalid shard configuration');
 }

@@ -1,5 +1,5 @@
 import type { RaftConfig } from './config.js';
-import type { Configuration, VoteResult } from './configuration.js';
+import type { RaftConfiguration, VoteResult } from './configuration.js';
 import { HEALTH, type Health, type Message, type ReplicaId, type VoteReply, type VoteRequest } from './messages.js';
 import type { RaftLog } from './raft-log.js';
 import type { Role } from './ready.js';
@@ -19,7 +19,7 @@ export class CandidateState {
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
   /** The configuration in which the latest round of vote requests started, and each voter's first response. */
-  #voteConf: Configuration;
+  #voteConf: RaftConfiguration;
   readonly #votes = new Map<ReplicaId, boolean>();
   #electionElapsed = 0; // Ticks since the last leader message, granted vote or role change.
   #randomizedTimeout = 0;

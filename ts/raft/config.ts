@@ -1,4 +1,4 @@
-import type { Configuration } from './configuration.js';
+import type { RaftConfiguration } from './configuration.js';
 import { invariant } from './invariant.js';
 import type { ConfState, HardState, ReplicaId } from './messages.js';
 
@@ -61,7 +61,7 @@ export interface RaftConfig {
    * Returns the state that thrifty replication shares for `follower` with other groups. Those groups must have the same
    * quorums of nodes as `conf`. Default: nothing is shared.
    */
-  readonly sharedDeferral?: (follower: ReplicaId, conf: Configuration) => SharedDeferral;
+  readonly sharedDeferral?: (follower: ReplicaId, conf: RaftConfiguration) => SharedDeferral;
   /** Returns whether leadership may be transferred to a member. Default: true for all members. */
   readonly mayBeTransferee?: (member: ReplicaId) => boolean;
   /** The encoded size of the no-op entry that a new leader appends. */

@@ -18,7 +18,7 @@ export type Members = Pick<ConfState, 'voters' | 'learners'>;
  * An immutable set of voters and learners, with the quorum calculations for it. A voter that is being demoted is in
  * both `outgoing` and `learners`: it votes until the joint configuration ends, like etcd's `LearnersNext`.
  */
-export class Configuration implements ConfState {
+export class RaftConfiguration implements ConfState {
   readonly voters: readonly ReplicaId[];
   readonly outgoing: readonly ReplicaId[];
   readonly learners: readonly ReplicaId[];
@@ -78,15 +78,15 @@ export class Configuration implements ConfState {
   }
 
   /** Returns the first configuration of a change to the given members. It is joint if the set of voters changes. */
-  transitionTo({ voters, learners }: Members): Configuration {
+  transitionTo({ voters, learners }: Members): RaftConfiguration {
     invariant(!this.isJoint, 'a configuration change must not start from a joint configuration');
     const sameVoters = voters.length === this.voters.length && voters.every((id) => this.voters.includes(id));
-    return new Configuration({ voters, outgoing: sameVoters ? [] : this.voters, learners });
+    return new RaftConfiguration({ voters, outgoing: sameVoters ? [] : this.voters, learners });
   }
 
   /** Returns the configuration that follows this joint one and completes the change. */
-  leaveJoint(): Configuration {
-    return new Configuration({ voters: this.voters, outgoing: [], learners: this.learners });
+  leaveJoint(): RaftConfiguration {
+    return new RaftConfiguration({ voters: this.voters, outgoing: [], learners: this.learners });
   }
 }
 
@@ -153,7 +153,7 @@ export class Majority {
 interface ConfEntry {
   /** The log index of the configuration entry. Zero for the initial configuration. */
   readonly index: number;
-  readonly configuration: Configuration;
+  readonly configuration: RaftConfiguration;
 }
 
 /**
@@ -163,15 +163,15 @@ interface ConfEntry {
 export class ConfigurationHistory {
   /** In ascending order of index. The first one may already be compacted from the log. */
   #entries: ConfEntry[];
-  #current: Configuration;
+  #current: RaftConfiguration;
 
   /** @param entries - Configurations in ascending order of index. The first one must be committed. */
   constructor(entries: readonly (readonly [index: number, conf: ConfState])[]) {
-    this.#entries = entries.map(([index, conf]) => ({ index, configuration: new Configuration(conf) }));
+    this.#entries = entries.map(([index, conf]) => ({ index, configuration: new RaftConfiguration(conf) }));
     this.#current = this.#last().configuration;
   }
 
-  get current(): Configuration {
+  get current(): RaftConfiguration {
     return this.#current;
   }
 
@@ -186,14 +186,14 @@ export class ConfigurationHistory {
   }
 
   /** Returns the configuration that is in effect at `index`. */
-  at(index: number): Configuration {
+  at(index: number): RaftConfiguration {
     let found = this.#entries[0] as ConfEntry;
     for (const entry of this.#entries) if (entry.index <= index) found = entry;
     return found.configuration;
   }
 
   /** Returns the configuration in the entry at `index`, or undefined if that is not a configuration entry. */
-  recordedAt(index: number): Configuration | undefined {
+  recordedAt(index: number): RaftConfiguration | undefined {
     return this.#entries.find((entry) => entry.index === index)?.configuration;
   }
 
@@ -204,7 +204,7 @@ export class ConfigurationHistory {
 
   append(index: number, conf: ConfState): void {
     invariant(index > this.index, 'configuration indexes must increase: new, latest', index, this.index);
-    this.#entries.push({ index, configuration: new Configuration(conf) });
+    this.#entries.push({ index, configuration: new RaftConfiguration(conf) });
     this.#current = this.#last().configuration;
   }
 
@@ -221,7 +221,7 @@ export class ConfigurationHistory {
 
   /** Replaces the history with the configuration of an installed snapshot. */
   restore(index: number, conf: ConfState): void {
-    this.#entries = [{ index, configuration: new Configuration(conf) }];
+    this.#entries = [{ index, configuration: new RaftConfiguration(conf) }];
     this.#current = this.#last().configuration;
   }
 

@@ -22,18 +22,18 @@
 // - configuration.ts: quorums, membership and joint consensus.
 
 export type { InitialState, RaftConfig } from './config.js';
-export { Configuration, type Members } from './configuration.js';
+export { type Members, RaftConfiguration } from './configuration.js';
 export { InvariantError } from './invariant.js';
 export type { ConfChangeRejection } from './leader.js';
 export type {
   Append,
   AppendReply,
-  Entry,
   HardState,
   Health,
   Heartbeat,
   HeartbeatReply,
   LeaderMessage,
+  LogEntry,
   Message,
   ReplicaId,
   SnapshotMessage,

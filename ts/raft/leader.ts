@@ -1,7 +1,7 @@
 import { CatchUpLimiter } from './catch-up-limiter.js';
 import { CheckQuorumTimer } from './check-quorum.js';
 import type { RaftConfig } from './config.js';
-import { type Configuration, Majority, type Members } from './configuration.js';
+import { Majority, type Members, type RaftConfiguration } from './configuration.js';
 import { invariant } from './invariant.js';
 import {
   type Append,
@@ -210,7 +210,7 @@ export class LeaderState {
   //          latest configuration in its log is committed and not joint, no newer one can be committed elsewhere.
   // Tested:  transcripts/members-rejected-changes.txt, members-new-leader.txt; test/unit/kv/membership.test.ts
   /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
-  planConfChange(target: Members): Configuration | ConfChangeRejection {
+  planConfChange(target: Members): RaftConfiguration | ConfChangeRejection {
     const { hasCommittedInTerm } = this;
     const { confs, commit } = this.#log;
     if (!hasCommittedInTerm || confs.index > commit || confs.current.isJoint) return 'pending';
@@ -226,14 +226,14 @@ export class LeaderState {
   }
 
   /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
-  planLeaveJoint(): Configuration | null {
+  planLeaveJoint(): RaftConfiguration | null {
     if (!this.hasCommittedInTerm) return null;
     const { confs, commit } = this.#log;
     return confs.current.isJoint && confs.index <= commit ? confs.current.leaveJoint() : null;
   }
 
   /** Appends a configuration entry, which takes effect immediately. Returns its index. */
-  proposeConf(bytes: number, conf: Configuration): number {
+  proposeConf(bytes: number, conf: RaftConfiguration): number {
     const index = this.#log.append(this.term, bytes, conf);
     this.#confUncommitted = true;
     this.#followers.syncWithConfiguration();

@@ -20,7 +20,7 @@ export interface ConfState {
 }
 
 /** The metadata of a log entry. `bytes` is its encoded size; the Raft core never sees the payload. */
-export interface Entry {
+export interface LogEntry {
   readonly index: number;
   readonly term: number;
   readonly bytes: number;
@@ -90,7 +90,7 @@ export interface Append extends LeaderEnvelope {
    * Filled in only on the receiving side. The leader's core leaves it empty, and the multi-Raft layer reads the range
    * from the log when it sends the message.
    */
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   readonly last: number;
 }
 

@@ -1,9 +1,9 @@
 import type { InitialState } from './config.js';
 import { ConfigurationHistory } from './configuration.js';
 import { invariant } from './invariant.js';
-import type { ConfState, Entry } from './messages.js';
+import type { ConfState, LogEntry } from './messages.js';
 
-const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
+const NO_ENTRIES: readonly LogEntry[] = Object.freeze([]);
 
 /**
  * A replica's log as the index, term and size of each entry, with the indexes that track the entries' progress. The
@@ -180,7 +180,7 @@ export class RaftLog {
    * @param matchIndex - The index up to which the log is known to match this leader's. A conflict at or below it
    *   violates Raft.
    */
-  appendFromLeader(entries: readonly Entry[], matchIndex: number): void {
+  appendFromLeader(entries: readonly LogEntry[], matchIndex: number): void {
     for (const { index, term, bytes, conf } of entries) {
       if (index < this.#compacted) continue;
       if (index <= this.#last) {
@@ -200,9 +200,9 @@ export class RaftLog {
   }
 
   /** Returns the entries that have not been in a Ready yet, and marks them as emitted. */
-  takeUnemitted(): readonly Entry[] {
+  takeUnemitted(): readonly LogEntry[] {
     if (this.#emitted === this.#last) return NO_ENTRIES;
-    const entries: Entry[] = [];
+    const entries: LogEntry[] = [];
     const lastConfIndex = this.confs.index;
     for (let index = this.#emitted + 1; index <= this.#last; index++) {
       const entry = { index, term: this.#terms.at(index), bytes: this.#sizes.bytesOf(index) };

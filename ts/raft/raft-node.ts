@@ -1,6 +1,6 @@
 import { CandidateState, hasProspectiveTerm, leaderImpliedBy, replyToStaleTerm, voteReply } from './candidate.js';
 import { type InitialState, type RaftConfig, validateRaftConfig } from './config.js';
-import type { Configuration, Members } from './configuration.js';
+import type { Members, RaftConfiguration } from './configuration.js';
 import { FollowerState } from './follower.js';
 import { HardStateTracker } from './hard-state.js';
 import { invariant, unreachable } from './invariant.js';
@@ -8,9 +8,9 @@ import { type ConfChangeRejection, LeaderState } from './leader.js';
 import {
   type ConfState,
   EMPTY,
-  type Entry,
   type Health,
   type LeaderMessage,
+  type LogEntry,
   type Message,
   type ReplicaId,
   type VoteRequest,
@@ -41,10 +41,10 @@ export class RaftNode {
   /** Null unless this replica is the leader. */
   #leaderState: LeaderState | null = null;
   readonly #reads = new ReadIndexQueue();
-  readonly #outbox = new Outbox();
+  readonly #outbox = new ReadyMessages();
   #applyUpTo: number; // The highest `Ready.applyUpTo` so far.
   /** The no-op entry that was appended on winning an election, until a Ready takes it. */
-  #noopEntry: Entry | null = null;
+  #noopEntry: LogEntry | null = null;
   #role: Role = 'follower';
   #leader: ReplicaId = 0;
   #lastLeaderTerm = 0; // The last term in which this replica was the leader.
@@ -96,7 +96,7 @@ export class RaftNode {
   }
 
   /** The latest configuration in the log, which may be uncommitted. */
-  get conf(): Configuration {
+  get conf(): RaftConfiguration {
     return this.#log.confs.current;
   }
 
@@ -365,7 +365,7 @@ export class RaftNode {
     if (reply !== null) this.#outbox.sendWhenDurable(reply);
   }
 
-  #takeNoopEntry(): Entry | null {
+  #takeNoopEntry(): LogEntry | null {
     const noopEntry = this.#noopEntry;
     this.#noopEntry = null;
     return noopEntry !== null && this.#log.matchesTerm(noopEntry.index, noopEntry.term) ? noopEntry : null;
@@ -403,7 +403,7 @@ export class RaftNode {
    * Returns the first configuration of a change to `target`, or the reason why the change cannot start now. A new voter
    * must already be a caught-up learner.
    */
-  planConfChange(target: Members): Configuration | ConfChangeRejection | 'not-leader' {
+  planConfChange(target: Members): RaftConfiguration | ConfChangeRejection | 'not-leader' {
     return this.#leaderState?.planConfChange(target) ?? 'not-leader';
   }
 
@@ -411,7 +411,7 @@ export class RaftNode {
    * Returns the configuration that leaves the joint one, once that is committed, and null otherwise. The caller must
    * propose it immediately.
    */
-  planLeaveJoint(): Configuration | null {
+  planLeaveJoint(): RaftConfiguration | null {
     return this.#leaderState?.planLeaveJoint() ?? null;
   }
 
@@ -419,7 +419,7 @@ export class RaftNode {
    * Appends a configuration entry whose encoded size is `bytes`. `conf` must be the result of an immediately preceding
    * call to `planConfChange` or `planLeaveJoint`.
    */
-  proposeConf(bytes: number, conf: Configuration): ProposeResult {
+  proposeConf(bytes: number, conf: RaftConfiguration): ProposeResult {
     if (this.#leaderState === null || this.#leaderState.sentTimeoutNow) return { rejected: 'not-leader' };
     return { index: this.#leaderState.proposeConf(bytes, conf) };
   }
@@ -734,7 +734,7 @@ const HELD_MESSAGES_MAX = 1_024;
  * A message that depends on the term or vote is held until the hard state is durable. If the term changes before a
  * Ready takes the message, it is dropped, which is safe because the network may drop messages too.
  */
-class Outbox {
+class ReadyMessages {
   #immediate: Message[] = [];
   #held: Message[] = [];
 

@@ -1,4 +1,4 @@
-import type { Entry, HardState, Message, ReplicaId } from './messages.js';
+import type { HardState, LogEntry, Message, ReplicaId } from './messages.js';
 
 /**
  * Identifies the writes of a Ready. The caller passes it to `RaftNode.onDurable` once they are on disk.
@@ -36,12 +36,12 @@ export interface Ready {
   /** The hard state to write before `append`. Null if no write is needed. */
   readonly hardState: HardState | null;
   /** The entries to write, in order. They replace any stored entries from the first one's index onward. */
-  readonly append: readonly Entry[];
+  readonly append: readonly LogEntry[];
   /**
    * A new leader's no-op entry, which is also in `append`. The caller did not propose it, and so must encode it now.
    * Null if there is none.
    */
-  readonly noopEntry: Entry | null;
+  readonly noopEntry: LogEntry | null;
   /** The marker to pass to `onDurable` once `hardState` and `append` are on disk. Null if there is nothing to write. */
   readonly persist: PersistMarker | null;
   /** Messages that may be sent without waiting for any write. */

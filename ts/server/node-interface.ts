@@ -6,7 +6,7 @@ import type { AccessControl } from '../kv/auth/access-control.js';
 import type { EventLog } from '../kv/events/event-log.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
-import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
+import type { FullClusterStatus, FullNodeStatus } from '../kv/status/status.js';
 import type { ShardMap } from '../proto/shard-map.js';
 
 export interface LeaderInfo {
@@ -29,7 +29,7 @@ export interface ServedSnapshots {
   compact(): Promise<ServedSnapshot>;
 }
 
-export interface FrameHandler {
+export interface NodeFrameHandler {
   /** True once the node has closed or failed. */
   readonly isStopped?: boolean;
   /** Serves one request frame of the binary protocol, and passes the response to `requester`. */
@@ -53,18 +53,18 @@ export interface NodeView {
   /** Returns a function that unsubscribes `listener`. */
   onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   /** Equals the role in `status`, which is too expensive for requests that need no token. */
-  readonly role: NodeStatus['role'];
-  status(): NodeStatus;
+  readonly role: FullNodeStatus['role'];
+  status(): FullNodeStatus;
   /** The Unix time on which the nodes agree, or undefined if it is not known yet. */
   unixMs(): number | undefined;
   /** `withUsage` adds each node's `shardUsage`, and makes the nodes count keys for the next few seconds. */
-  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<ClusterStatus>;
+  clusterStatus(timeoutMs?: number, withUsage?: boolean): Promise<FullClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */
-  nodeStatuses(): Promise<readonly NodeStatus[]>;
+  nodeStatuses(): Promise<readonly FullNodeStatus[]>;
 }
 
 /** The part of KvService, the node's request handler, that the server uses. */
-export interface ServedService extends FrameHandler, NodeView {
+export interface ServedService extends NodeFrameHandler, NodeView {
   /** Authenticates clients. */
   readonly access: AccessControl;
   readonly eventLog: Pick<EventLog, 'list'>;

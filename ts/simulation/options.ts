@@ -99,7 +99,7 @@ export interface SimulationReport {
 }
 
 type Defaulted = 'seed' | 'nodes' | 'durationMs' | 'faults' | 'commandBytesMax';
-export type Settings = SimulationOptions & { readonly [N in Defaulted]: NonNullable<SimulationOptions[N]> };
+export type SimulationSettings = SimulationOptions & { readonly [N in Defaulted]: NonNullable<SimulationOptions[N]> };
 
 /** The size of the id that the simulator prepends to each command. */
 export const COMMAND_ID_BYTES = 4;
@@ -109,7 +109,7 @@ export const COMMAND_ID_BYTES = 4;
  *
  * @throws TypeError, RangeError or ERAFT_CONFIG
  */
-export function resolveSettings(options: SimulationOptions): Settings {
+export function resolveSettings(options: SimulationOptions): SimulationSettings {
   if (typeof options?.stateMachine !== 'function' || typeof options.command !== 'function')
     throw new TypeError(
       'simulate requires two functions: { stateMachine: () => new MyMachine(), command: (random) => bytes }',

@@ -9,7 +9,7 @@ import {
 } from '../state-machine/state-machine.js';
 import type { SimulationCheck } from './failure.js';
 import { abbreviate, digestOf, formatValue } from './format.js';
-import { COMMAND_ID_BYTES, type Settings } from './options.js';
+import { COMMAND_ID_BYTES, type SimulationSettings } from './options.js';
 import type { World } from './world.js';
 
 /** An instance of the application's state machine (*machine* for short), with what the oracle knows about it. */
@@ -36,8 +36,8 @@ interface BatchOutcome {
 export class Oracle {
   readonly #world: World;
   readonly #newMachine: () => StateMachine;
-  readonly #invariant: Settings['invariant'];
-  readonly #state: Settings['state'];
+  readonly #invariant: SimulationSettings['invariant'];
+  readonly #state: SimulationSettings['state'];
   readonly #reference: TrackedMachine;
   /** Keyed by the number of commands applied before the batch. */
   readonly #batchOutcomes = new Map<number, BatchOutcome>();
@@ -48,8 +48,8 @@ export class Oracle {
   constructor(
     world: World,
     newMachine: () => StateMachine,
-    invariant: Settings['invariant'],
-    state: Settings['state'],
+    invariant: SimulationSettings['invariant'],
+    state: SimulationSettings['state'],
   ) {
     this.#world = world;
     this.#newMachine = newMachine;

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { type Batch, decodeBatch } from './batch.js';
+import { decodeBatch, type JournalBatch } from './batch.js';
 import { type JournalPoint, type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { unpackPieces } from './snapshot-framing.js';
 import { applyChecked, errorMessage, type StateMachine, snapshotChecked } from './state-machine.js';
@@ -13,7 +13,7 @@ const RETRY_MS = 20;
 
 interface ApplierEvents {
   /** Emitted after a batch was applied, with one result per command. */
-  results: [batch: Batch, results: readonly unknown[]];
+  results: [batch: JournalBatch, results: readonly unknown[]];
   /** Emitted when the state is valid and may have advanced. */
   progress: [];
   /** Emitted when the state machine has applied all batches that the last scan of the local store found. */
@@ -34,7 +34,7 @@ interface ApplierEvents {
  * stored in this node's replicated key-value store (journal-store.ts). A batch's *position* is its number in that
  * sequence. No other class modifies the state machine.
  */
-export class Applier {
+export class JournalApplier {
   readonly events = new EventEmitter<ApplierEvents>();
   readonly #machine: StateMachine;
   readonly #journalStore: JournalStore;

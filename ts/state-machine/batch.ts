@@ -17,7 +17,7 @@ const LENGTH_BYTES = 4;
 const LITTLE_ENDIAN = true;
 export const COMMAND_BYTES_MAX = LIMITS.valueBytesMax - HEADER_BYTES - LENGTH_BYTES;
 
-export interface Batch {
+export interface JournalBatch {
   readonly proposerId: number;
   readonly sequence: number;
   readonly commands: readonly Uint8Array[];
@@ -51,7 +51,7 @@ export class BatchWriter {
 }
 
 /** @throws ERAFT_DATA_DAMAGED */
-export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
+export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): JournalBatch {
   const view = new DataView(buffer, byteOffset, length);
   const commands: Uint8Array[] = [];
   let offset = HEADER_BYTES;

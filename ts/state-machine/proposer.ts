@@ -4,7 +4,7 @@ import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { Turn } from '../client/call.js';
 import type { ApplyWaiters } from './apply-waiters.js';
-import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
+import { BatchWriter, COMMAND_BYTES_MAX, type JournalBatch } from './batch.js';
 import type { JournalStore } from './journal-store.js';
 
 /** The limit on proposals that await a result. Their total size is bounded by the write queue of `JournalStore`. */
@@ -24,7 +24,7 @@ interface PendingBatch {
  * replicated sequence of batches. Resolves the commands' promises when the local state machine has applied the batch.
  * `JournalStore` is an ordinary key-value client, so it orders, retries and deduplicates these writes.
  */
-export class Proposer {
+export class JournalProposer {
   readonly #journalStore: JournalStore;
   readonly #waiters: ApplyWaiters;
   readonly #proposerId: number;
@@ -87,7 +87,7 @@ export class Proposer {
   }
 
   /** Called for every batch that is applied locally. Resolves the callers if this proposer sent the batch. */
-  onResults({ proposerId, sequence }: Batch, results: readonly unknown[]): void {
+  onResults({ proposerId, sequence }: JournalBatch, results: readonly unknown[]): void {
     if (proposerId !== this.#proposerId) return;
     let i = 0;
     for (const resolve of this.#takeResolvers(sequence)) resolve(results[i++]);

@@ -11,15 +11,15 @@
 import { assertBytes, type Bytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
-import { PendingCalls } from '../base/pending-calls.js';
+import { UnsettledPromises } from '../base/unsettled-promises.js';
 import type { CallOptions } from '../client/key-value.js';
 import { type FrameService, LocalTransport } from '../client/local-transport.js';
 import { assertOptionsObject, resolveReadMode, validateSignal, validateTimeout } from '../client/options.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
-import { Applier } from './applier.js';
+import { JournalApplier } from './applier.js';
 import { ApplyWaiters } from './apply-waiters.js';
 import { JournalStore } from './journal-store.js';
-import { Proposer } from './proposer.js';
+import { JournalProposer } from './proposer.js';
 import { Snapshotter } from './snapshotter.js';
 import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
 
@@ -46,12 +46,12 @@ export class StateMachineRuntime {
   readonly rebuilt: Promise<void>;
   readonly #options: RuntimeOptions;
   readonly #transport: LocalTransport;
-  readonly #applier: Applier;
+  readonly #applier: JournalApplier;
   readonly #waiters: ApplyWaiters;
-  readonly #proposer: Proposer;
+  readonly #proposer: JournalProposer;
   readonly #snapshotter: Snapshotter;
   /** The batches and queries that have not settled yet. */
-  readonly #calls = new PendingCalls();
+  readonly #calls = new UnsettledPromises();
   /** Settles `rebuilt`. */
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
   /**
@@ -74,9 +74,9 @@ export class StateMachineRuntime {
     });
     this.#transport = new LocalTransport(service);
     this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
-    this.#applier = new Applier(stateMachine, this.journalStore, clock);
+    this.#applier = new JournalApplier(stateMachine, this.journalStore, clock);
     this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
-    this.#proposer = new Proposer(
+    this.#proposer = new JournalProposer(
       this.journalStore,
       this.#waiters,
       clock,

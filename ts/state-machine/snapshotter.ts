@@ -4,7 +4,7 @@
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import type { Applier } from './applier.js';
+import type { JournalApplier } from './applier.js';
 import { type JournalSnapshot, type JournalStore, NO_SNAPSHOT } from './journal-store.js';
 import { packChunks } from './snapshot-framing.js';
 
@@ -34,7 +34,7 @@ const STALL_TIMEOUT_MS = 60_000;
  */
 export class Snapshotter {
   readonly #journalStore: JournalStore;
-  readonly #applier: Applier;
+  readonly #applier: JournalApplier;
   readonly #clock: Clock;
   readonly #afterBytes: number;
   readonly #chunkBytes: number;
@@ -45,7 +45,13 @@ export class Snapshotter {
   #inProgress: Promise<void> | null = null;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(journalStore: JournalStore, applier: Applier, clock: Clock, afterBytes: number, chunkBytes: number) {
+  constructor(
+    journalStore: JournalStore,
+    applier: JournalApplier,
+    clock: Clock,
+    afterBytes: number,
+    chunkBytes: number,
+  ) {
     this.#journalStore = journalStore;
     this.#applier = applier;
     this.#clock = clock;

@@ -33,16 +33,16 @@ export {
   restoreDataDir,
 } from './offline-tools.js';
 export { STORAGE_DEFAULTS, type StorageOptions, type StorageTuning, validateTuning } from './options.js';
-export type { Snapshot, SnapshotAnnouncement, SnapshotStore } from './snapshot-store.js';
+export type { SnapshotAnnouncement, SnapshotFile, SnapshotStore } from './snapshot-store.js';
 export {
   BATCH_HEADER_BYTES,
   CACHED_READ,
   clientKeysOf,
   type GroupRange,
+  type KvStateMachine,
   RESPONSE_HEADER_BYTES,
   RESULT_RECORD_HEADER_BYTES,
   ResultCursor,
-  type StateMachine,
   type TransactionLockInfo,
 } from './state-machine.js';
 export type {

@@ -10,7 +10,7 @@ import type { LogStore } from './log-store.js';
 import { callNative, type Engine, loadAddon, toEraftError } from './native.js';
 import { type StorageOptions, toEngineOptions } from './options.js';
 import type { SnapshotStore } from './snapshot-store.js';
-import type { StateMachine } from './state-machine.js';
+import type { KvStateMachine } from './state-machine.js';
 import type { Storage, StorageProgress } from './storage.js';
 
 /** An empty Raft configuration tells the storage engine to keep the one that the snapshot contains. */
@@ -189,7 +189,7 @@ function bindLog(engine: Engine): LogStore {
   };
 }
 
-function bindStateMachine(engine: Engine): StateMachine {
+function bindStateMachine(engine: Engine): KvStateMachine {
   const apply = bind(engine, engine.apply);
   const startDeferredApply = bind(engine, engine.startDeferredApply);
   let hasDeferredApply = false;
@@ -238,7 +238,7 @@ function bindStateMachine(engine: Engine): StateMachine {
   };
 }
 
-function bindGetLeased(engine: Engine): StateMachine['getLeased'] {
+function bindGetLeased(engine: Engine): KvStateMachine['getLeased'] {
   const { getLeased } = loadAddon().Engine;
   let readerId: number | undefined;
   return (group, key, out) => {

@@ -1,9 +1,9 @@
 import type { EngineSnapshot } from './native.js';
 
 /** A complete snapshot file, which holds a group's state after the entry at `index`. */
-export type Snapshot = Readonly<EngineSnapshot>;
+export type SnapshotFile = Readonly<EngineSnapshot>;
 
-/** The description of a `Snapshot` that the sender transmits before its chunks. */
+/** The description of a `SnapshotFile` that the sender transmits before its chunks. */
 export interface SnapshotAnnouncement {
   /** The unique id of the snapshot, as 32 hex digits. */
   readonly id: string;
@@ -76,7 +76,7 @@ export interface SnapshotStore {
    *
    * A snapshot is deleted when a newer one exists or the log is compacted past its index, unless `retain` protects it.
    */
-  latest(group: number): Snapshot | null;
+  latest(group: number): SnapshotFile | null;
   /**
    * Prevents the snapshot's deletion until a matching `release`, or until the storage closes. Returns false if it is
    * already deleted.

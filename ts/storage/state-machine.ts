@@ -48,7 +48,7 @@ export type TransactionLockInfo = Readonly<EngineTxnLock>;
  * An asynchronous method takes a `tag`, a request id that the caller chooses. Its response arrives through
  * `Storage.takeResponses` with that tag. ReadBatch, ScanRequest and similar names are FlatBuffers tables in proto/.
  */
-export interface StateMachine {
+export interface KvStateMachine {
   /**
    * Executes the committed entries up to index `to` in memory, once each and in log order. The results are queued for
    * the calling thread to collect with `takeResults`. Reads do not see the changes until `apply`.
@@ -182,7 +182,7 @@ const RESULT_BUFFER_BYTES = 256 * 1024;
 /** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
 const RESULT_BUFFER_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Iterates over the output of `StateMachine.takeResults` without copying: by log entry, and within it by batch. */
+/** Iterates over the output of `KvStateMachine.takeResults` without copying: by log entry, and within it by batch. */
 export class ResultCursor {
   /** The current batch's result is `buffer[batchStart, batchEnd)`. The caller may overwrite the bytes before it. */
   buffer: Uint8Array = new Uint8Array(RESULT_BUFFER_BYTES);
@@ -192,13 +192,13 @@ export class ResultCursor {
   term = 0;
   group = 0;
   batchCount = 0;
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
   #view = new DataView(this.buffer.buffer);
   #batchesLeft = 0;
   #entryEnd = 0;
   #filledBytes = 0;
 
-  constructor(stateMachine: StateMachine) {
+  constructor(stateMachine: KvStateMachine) {
     this.#stateMachine = stateMachine;
   }
 

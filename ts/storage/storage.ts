@@ -16,7 +16,7 @@ import type {
   EngineTombstone,
 } from './native.js';
 import type { SnapshotStore } from './snapshot-store.js';
-import type { StateMachine } from './state-machine.js';
+import type { KvStateMachine } from './state-machine.js';
 
 /**
  * The state of one group's log and store when the data directory was opened.
@@ -68,7 +68,7 @@ export interface StorageProgress {
   diskFull: boolean;
   /** The duration so far of the fsync in progress, or zero if there is none. */
   syncPendingMicros: number;
-  /** The size of the command results that are queued for `StateMachine.takeResults`. */
+  /** The size of the command results that are queued for `KvStateMachine.takeResults`. */
   resultsBytes: number;
   /** The size of the responses that are queued for `Storage.takeResponses`. */
   responsesBytes: number;
@@ -77,11 +77,11 @@ export interface StorageProgress {
   storeBytes: number;
   /** The bytes that are submitted to the WAL but not yet durable. */
   queuedBytes: number;
-  /** When this counter changes, a group's `StateMachine.appliedIndex` may have advanced. */
+  /** When this counter changes, a group's `KvStateMachine.appliedIndex` may have advanced. */
   applyCount: number;
   /**
-   * When this counter changes, a group's `StateMachine.flushedIndex` (its last applied index that is durable) may have
-   * advanced.
+   * When this counter changes, a group's `KvStateMachine.flushedIndex` (its last applied index that is durable) may
+   * have advanced.
    */
   flushCount: number;
   /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
@@ -94,7 +94,7 @@ export type DiskFault = 'error' | 'full' | 'short' | 'power-loss';
 /** One thread's handle on an open data directory. */
 export interface Storage {
   readonly log: LogStore;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly snapshots: SnapshotStore;
   readonly leases: LeaseStore;
   /** Records each start (incarnation) of this data directory, to detect that an older copy was put back. */
@@ -111,7 +111,7 @@ export interface Storage {
   takeSplitChildren(): readonly SplitChild[];
   /**
    * Returns whether a split has created a group that `takeSplitChildren` has not returned yet. In the meantime,
-   * `StateMachine.keyRange` may already show that the parent, the group that was split, has lost those keys.
+   * `KvStateMachine.keyRange` may already show that the parent, the group that was split, has lost those keys.
    */
   hasUnreportedSplitChild(): boolean;
   /**

@@ -33,7 +33,7 @@ export interface DeliveryPlan {
 }
 
 /** The event loop of a receiving node. */
-export interface EventLoop {
+export interface ReceiverLoop {
   readonly paused: boolean;
   /** Calls `run` when the process next polls its sockets: immediately, unless the process is paused. */
   poll(run: () => void): void;
@@ -46,7 +46,7 @@ export interface EventLoop {
 const HEAD_LENGTH_OFFSET = 4;
 const KIND_OFFSET = 12;
 
-const NEVER_PAUSED_LOOP: EventLoop = { paused: false, poll: (run) => run() };
+const NEVER_PAUSED_LOOP: ReceiverLoop = { paused: false, poll: (run) => run() };
 
 /** One direction between two nodes. */
 interface DirectedLink {
@@ -83,7 +83,7 @@ export class MemoryHub {
   }
 
   /** Creates the network of node `id`. It attaches to the hub when it is started. */
-  endpoint(id: NodeId, eventLoop: EventLoop = NEVER_PAUSED_LOOP): MemoryNetwork {
+  endpoint(id: NodeId, eventLoop: ReceiverLoop = NEVER_PAUSED_LOOP): MemoryNetwork {
     return new MemoryNetwork(this, id, eventLoop);
   }
 
@@ -287,7 +287,7 @@ function isHello(frame: Uint8Array): boolean {
 /** One node's endpoint of a `MemoryHub`. */
 export class MemoryNetwork implements Network {
   readonly id: NodeId;
-  readonly eventLoop: EventLoop;
+  readonly eventLoop: ReceiverLoop;
   /** Null before `start` and after `close`. */
   handler: NetworkHandler | null = null;
   /**
@@ -305,7 +305,7 @@ export class MemoryNetwork implements Network {
   readonly #peerErrors = new Map<NodeId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
 
-  constructor(hub: MemoryHub, id: NodeId, eventLoop: EventLoop) {
+  constructor(hub: MemoryHub, id: NodeId, eventLoop: ReceiverLoop) {
     this.#hub = hub;
     this.id = id;
     this.eventLoop = eventLoop;

@@ -15,7 +15,7 @@ import type { NodeId } from './address.js';
 import type { PeerError, Refusal } from './peer-error.js';
 
 /** A pending request to join the cluster, from a node that is not a member yet. */
-export interface JoinRequest {
+export interface JoinConnection {
   /** The node id in the sender's TLS certificate. Absent or zero if it presented none. */
   readonly node?: number;
   /** True while the sender is still connected. */
@@ -49,7 +49,7 @@ export interface NetworkHandler {
    */
   onListenStatus(problem: string): void;
   /** Called with a join request, encoded in the client protocol. `frame` is valid only during the call. */
-  onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
+  onJoinRequest(frame: Uint8Array, request: JoinConnection): void;
   /**
    * Called with each received frame. `kind` is the message type from the frame's prefix. `head` and `tail` are valid
    * only during the call. Throwing marks the frame as invalid and closes the connection.

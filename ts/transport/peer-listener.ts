@@ -9,9 +9,9 @@ import type { TlsAcceptor } from '../tls/acceptor.js';
 import { authenticatedNodeId } from '../tls/identity.js';
 import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, parseHostPort } from './address.js';
-import type { JoinRequest } from './network.js';
+import type { JoinConnection } from './network.js';
 import { encodeTlsRefusal } from './peer-tls.js';
-import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
+import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
 
 export interface PeerListenerOptions {
   /** The `host:port` to listen on. */
@@ -22,7 +22,7 @@ export interface PeerListenerOptions {
   readonly keepAlive: boolean;
   readonly tls?: TlsContext | undefined;
   /** The handlers for every accepted connection. */
-  readonly events: ConnectionEvents;
+  readonly events: TcpConnectionEvents;
   /**
    * Called when the listening status changes. `problem` says why the port is not listening, and is empty once it is.
    */
@@ -104,7 +104,7 @@ export class PeerListener {
   }
 
   /** Exempts a joining node's connection from the handshake timeout, or closes it if too many nodes are joining. */
-  admitJoinRequest(connection: TcpConnection): JoinRequest | undefined {
+  admitJoinRequest(connection: TcpConnection): JoinConnection | undefined {
     if (this.#joinRequests.has(connection) || this.#joinRequests.size >= JOIN_REQUESTS_MAX) {
       connection.close('too many concurrent join requests');
       return undefined;

@@ -16,7 +16,7 @@ import type { NodeId } from './address.js';
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
  * normally.
  */
-export interface ConnectionEvents {
+export interface TcpConnectionEvents {
   onHello(connection: TcpConnection, peerHello: PeerHello): void;
   /** Called when the other side refuses the connection, which is then closed. */
   onRefusal(connection: TcpConnection, peerRefusal: PeerRefusal): void;
@@ -76,12 +76,12 @@ export class TcpConnection {
   #framesAtLastTick = 0;
   readonly socket: Socket;
   readonly #reader: FrameReader;
-  readonly #events: ConnectionEvents;
+  readonly #events: TcpConnectionEvents;
   #corked = false;
   #closed = false;
   #closeReason = '';
 
-  constructor(socket: Socket, reader: FrameReader, peerId: NodeId, events: ConnectionEvents) {
+  constructor(socket: Socket, reader: FrameReader, peerId: NodeId, events: TcpConnectionEvents) {
     this.socket = socket;
     this.#reader = reader;
     this.peerId = peerId;

@@ -16,7 +16,7 @@ import { type HostPort, type NodeId, tryParseHostPort } from './address.js';
 import type { Network, NetworkHandler, PeerAddresses, PeerCounters } from './network.js';
 import { PeerListener } from './peer-listener.js';
 import { validateCertificate } from './peer-tls.js';
-import type { ConnectionEvents, TcpConnection } from './tcp-connection.js';
+import type { TcpConnection, TcpConnectionEvents } from './tcp-connection.js';
 import { TcpPeer } from './tcp-peer.js';
 
 export interface TcpNetworkOptions {
@@ -157,7 +157,7 @@ export class TcpNetwork implements Network {
   }
 
   /** On an accepted connection, the peer sends the first hello. This node replies with its own, then sends frames. */
-  #acceptedEvents(handler: NetworkHandler): ConnectionEvents {
+  #acceptedEvents(handler: NetworkHandler): TcpConnectionEvents {
     return {
       onHello: (connection, hello) => this.#onAcceptedHello(handler, connection, hello),
       onRefusal: (connection, refusal) => {

@@ -18,7 +18,7 @@ import {
   refusedLocally,
   unreachableError,
 } from './peer-error.js';
-import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
+import { TcpConnection, type TcpConnectionEvents } from './tcp-connection.js';
 
 // A dialled connection that receives nothing for this many watchdog ticks is redialled. This also limits the time for
 // connecting and for the handshake.
@@ -65,7 +65,7 @@ export interface TcpPeerDeps {
   readonly tls: TlsContext | undefined;
   /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
-  readonly onInvalidFrame: ConnectionEvents['onInvalidFrame'];
+  readonly onInvalidFrame: TcpConnectionEvents['onInvalidFrame'];
   /** Called when an accepted connection completes its handshake. */
   readonly onAdopted: (connection: TcpConnection) => void;
 }
@@ -251,7 +251,7 @@ export class TcpPeer {
   }
 
   /** On a dialled connection, this node sends the first hello. The peer replies with its own, and then sends frames. */
-  readonly #dialledEvents: ConnectionEvents = {
+  readonly #dialledEvents: TcpConnectionEvents = {
     onHello: (connection, hello) => this.#onDialledHello(connection, hello),
     onRefusal: (connection, refusal) => this.onRefusedByPeer(refusal, connection.isEstablished),
     onFrame: (_, kind, head, tail) => this.#handler.onFrame(this.id, kind, head, tail),

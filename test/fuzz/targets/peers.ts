@@ -36,7 +36,7 @@ import {
   encodeSnapshotOffer,
 } from '../../../ts/proto/snapshot-frames.js';
 import type { Message } from '../../../ts/raft/messages.js';
-import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/batch.js';
+import { BatchWriter, decodeBatch, type JournalBatch } from '../../../ts/state-machine/batch.js';
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
@@ -157,7 +157,7 @@ async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[
 
 const batchWriter = new BatchWriter();
 
-function encodeBatch({ proposerId, sequence, commands }: Batch): Uint8Array {
+function encodeBatch({ proposerId, sequence, commands }: JournalBatch): Uint8Array {
   for (const command of commands) batchWriter.add(command, command.length);
   return Buffer.from(batchWriter.finish(proposerId, sequence));
 }

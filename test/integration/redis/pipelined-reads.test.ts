@@ -5,7 +5,7 @@ import { EraftError } from '../../../ts/base/errors.js';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { Dispatcher, dispatch } from '../../../ts/server/redis/dispatch.js';
 import { PipelinedReads } from '../../../ts/server/redis/pipelined-reads.js';
-import { Transaction } from '../../../ts/server/redis/transaction.js';
+import { RedisTransaction } from '../../../ts/server/redis/transaction.js';
 import { redisTest } from '../../support/redis.js';
 import { COMMANDS } from '../../support/redis-commands.js';
 
@@ -45,7 +45,7 @@ test('on a split store, read-only scripts and transactions run one at a time', (
   const dispatcher = new Dispatcher(COMMANDS, {} as never, /* shardCount */ () => 2);
   const parse = (line: string) => dispatcher.lookUp(line.split(' ').map((word) => Buffer.from(word)));
   const orderingOf = (name: string, ...queuedLines: string[]) => {
-    const transaction = new Transaction({} as never, () => undefined);
+    const transaction = new RedisTransaction({} as never, () => undefined);
     const session = { transaction, caller: { authorize: () => undefined } } as never;
     if (queuedLines.length > 0) transaction.open();
     for (const line of queuedLines) void dispatch(session, parse(line), /* ordering */ undefined);

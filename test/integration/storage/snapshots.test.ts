@@ -15,7 +15,7 @@ import {
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   restoreDataDir,
-  type Snapshot,
+  type SnapshotFile,
   type Storage,
 } from '../../../ts/storage/index.js';
 import {
@@ -63,7 +63,7 @@ async function nextErrorCode(driver: StorageDriver): Promise<string | undefined>
 /** Decodes a receiver's response: the index of the chunk that it needs next. */
 const nextChunkIndex = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
 
-async function createSnapshot(driver: StorageDriver): Promise<Snapshot> {
+async function createSnapshot(driver: StorageDriver): Promise<SnapshotFile> {
   driver.storage.snapshots.create(GROUP, 1);
   assert.equal((await expectResponse(driver, 1)).length, 0);
   const latest = driver.storage.snapshots.latest(GROUP);
@@ -77,7 +77,7 @@ async function createSnapshot(driver: StorageDriver): Promise<Snapshot> {
  */
 async function sendChunks(
   from: StorageDriver,
-  snapshot: Snapshot,
+  snapshot: SnapshotFile,
   to: StorageDriver,
   chunksMax = Number.POSITIVE_INFINITY,
 ): Promise<number> {
@@ -317,5 +317,5 @@ test('in stepped mode, the same calls give the same snapshot in the same number 
   }
   assert.deepEqual(runs[0], runs[1]);
   // The snapshot has the time of its last entry, which `openStepped` sets to 10 times the index.
-  assert.equal((runs[0] as [number, Snapshot])[1].time, 50);
+  assert.equal((runs[0] as [number, SnapshotFile])[1].time, 50);
 });

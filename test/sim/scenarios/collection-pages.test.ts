@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import type { StateMachine } from '../../../ts/storage/index.js';
+import type { KvStateMachine } from '../../../ts/storage/index.js';
 import { readSnapshotRows } from '../../simulation/backup-file.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
@@ -18,7 +18,7 @@ const elements = (count: number): string[] =>
     createHash('shake128', { outputLength: 600 }).update(`${i}`).digest('base64'),
   );
 
-const stateMachineOf = (harness: ShardedHarness, node: number): StateMachine =>
+const stateMachineOf = (harness: ShardedHarness, node: number): KvStateMachine =>
   harness.sim.node(node).storage?.stateMachine ?? assert.fail();
 
 const push = (harness: ShardedHarness, key: string, count: number): Promise<unknown> =>

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
-import type { ResponseHandler } from '../../../ts/multiraft/request-tags.js';
+import type { StorageResponseHandler } from '../../../ts/multiraft/request-tags.js';
 import type { Storage } from '../../../ts/storage/index.js';
 import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
@@ -87,7 +87,7 @@ test('expired keys whose deletion was lost are deleted by the next sweep', async
   const { tags } = harness.sim.node(1).multiRaft ?? assert.fail();
   const findExpired = stateMachine.findExpired.bind(stateMachine);
   const lostBatches = new Set<string>();
-  const loseBatch: ResponseHandler = (_status, bytes, start, end) => {
+  const loseBatch: StorageResponseHandler = (_status, bytes, start, end) => {
     if (end > start) lostBatches.add(bytes.subarray(start, end).join());
   };
   // The results of two extra searches are never proposed.

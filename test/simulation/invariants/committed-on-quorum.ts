@@ -1,4 +1,4 @@
-import type { Configuration } from '../../../ts/raft/index.js';
+import type { RaftConfiguration } from '../../../ts/raft/index.js';
 import type { EntryHeader } from '../disk-image.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 import type { TrackedReplica } from '../tracked-replica.js';
@@ -20,7 +20,7 @@ export class CommittedOnQuorum implements Invariant {
   readonly #checkedIndex = new WeakMap<object, number>(); // the highest commit index checked so far, by `RaftNode`
 
   /** The group's configurations, in the order in which this check saw them. */
-  readonly #confs: Configuration[] = [];
+  readonly #confs: RaftConfiguration[] = [];
 
   constructor(context: GroupContext) {
     this.#context = context;

@@ -1,5 +1,5 @@
 import { META_GROUP } from '../../../ts/proto/frame.js';
-import type { Configuration } from '../../../ts/raft/index.js';
+import type { RaftConfiguration } from '../../../ts/raft/index.js';
 import type { GroupContext, Invariant } from '../group-checker.js';
 import type { SimulatedNode } from '../node.js';
 import type { TrackedReplica } from '../tracked-replica.js';
@@ -13,7 +13,7 @@ import type { TrackedReplica } from '../tracked-replica.js';
 export class VoteMovesAreJustified implements Invariant {
   readonly #context: GroupContext;
   /** The term and the last configuration of each `RaftNode` when it was last seen leading. */
-  readonly #lastSeen = new WeakMap<object, { readonly term: number; readonly conf: Configuration }>();
+  readonly #lastSeen = new WeakMap<object, { readonly term: number; readonly conf: RaftConfiguration }>();
 
   constructor(context: GroupContext) {
     this.#context = context;
@@ -32,7 +32,7 @@ export class VoteMovesAreJustified implements Invariant {
     this.#context.fail('VoteMovesAreJustified', `leader ${node.id} changes the ${change}, but ${problem}`);
   }
 
-  #problemOf({ voters, outgoing, learners }: Configuration, leader: SimulatedNode): string | undefined {
+  #problemOf({ voters, outgoing, learners }: RaftConfiguration, leader: SimulatedNode): string | undefined {
     const labelsOf = (id: number) => this.#context.replicas.find((replica) => replica.id === id)?.node.labels ?? {};
     const promoted = voters.filter((id) => !outgoing.includes(id));
     if (promoted.some((id) => labelsOf(id).vote === 'never')) return 'a new voter has the label vote=never';

@@ -5,10 +5,10 @@ import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { encodeMembersRequest } from '../../../ts/proto/members.js';
 import {
-  type Configuration,
   decodeConfiguration,
   encodePlacementRequest,
   type PlacementRequest,
+  type WireConfiguration,
 } from '../../../ts/proto/placement.js';
 import type { SplitLimits } from '../../../ts/proto/splitting.js';
 import type { Prng } from '../../../ts/simulation/prng.js';
@@ -43,7 +43,7 @@ export class PlacementChanger {
    * The shard layout (each shard's range and nodes) from the most recent response. Its `number` is its version. Despite
    * the type's name, it is not a Raft configuration.
    */
-  #layout: Configuration = { number: 0, shards: [] };
+  #layout: WireConfiguration = { number: 0, shards: [] };
   #inFlight = 0;
   #isStopped = false;
 

@@ -5,10 +5,10 @@ import type { Replica } from '../../../ts/multiraft/replica.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import {
-  type Configuration,
   decodeConfiguration,
   encodePlacementRequest,
   type PlacementRequest,
+  type WireConfiguration,
 } from '../../../ts/proto/placement.js';
 import type { Simulation } from './simulation.js';
 
@@ -59,8 +59,8 @@ export async function requestPlacement(
   sim: Simulation,
   nodeId: number,
   request: PlacementRequest,
-): Promise<Configuration> {
-  let response = null as Configuration | Error | null;
+): Promise<WireConfiguration> {
+  let response = null as WireConfiguration | Error | null;
   // Stands in for a client connection. The first byte of a frame is its kind.
   const requester: Requester = {
     alive: true,

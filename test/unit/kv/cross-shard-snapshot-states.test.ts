@@ -51,7 +51,12 @@ const probingLate = { phase: 'probingLateCoordinators', plan, locks, groups: [30
 const pinningLate = { phase: 'pinningLateCoordinators', plan: extended, locks } as const;
 const validating = { phase: 'validating', plan: extended } as const;
 
-const COORDINATOR: [string, coordinator.ActiveState, coordinator.CoordinatorEvent, coordinator.Transition][] = [
+const COORDINATOR: [
+  string,
+  coordinator.ActiveState,
+  coordinator.CoordinatorEvent,
+  coordinator.CoordinatorTransition,
+][] = [
   [
     'only a lock on keys that are read adds its coordinator',
     probing,
@@ -158,7 +163,12 @@ const resume = { type: 'resume' } as const;
 const unpin = { type: 'unpin' } as const;
 const reject = { type: 'reject', reason: '' } as const;
 
-const PARTICIPANT: [string, participant.ParticipantState, participant.ParticipantEvent, participant.Transition][] = [
+const PARTICIPANT: [
+  string,
+  participant.ParticipantState,
+  participant.ParticipantEvent,
+  participant.ParticipantTransition,
+][] = [
   ['a single shard is pinned without a pause', fresh, pinAlone, [pinned, pin]],
   ['a pin step raises the barrier', fresh, pinStep, [paused(1, 0), { type: 'startBarrierTimer' }, pause]],
   ['validation fails', fresh, validate(1), [fresh, reject]],

@@ -5,7 +5,7 @@
 // placement.golden.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ShardInfo } from '../../../ts/proto/placement.js';
+import type { WireShardInfo } from '../../../ts/proto/placement.js';
 import { goldenFile } from '../../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../../support/messages.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../../support/simulated/frames.js';
@@ -17,12 +17,12 @@ const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
 /** Returns each shard's key range and nodes, as a node reports them. */
-async function shardsOf(sim: Simulation, nodeId: number): Promise<readonly ShardInfo[]> {
+async function shardsOf(sim: Simulation, nodeId: number): Promise<readonly WireShardInfo[]> {
   return (await requestPlacement(sim, nodeId, { type: 'shards' })).shards;
 }
 
 /** Waits until every shard has `replicas` voters and no learners, and returns the shards. */
-async function waitForPlacement(sim: Simulation, nodeId: number, replicas = 3): Promise<readonly ShardInfo[]> {
+async function waitForPlacement(sim: Simulation, nodeId: number, replicas = 3): Promise<readonly WireShardInfo[]> {
   for (let i = 0; i < 200; i++) {
     const shards = await shardsOf(sim, nodeId);
     if (shards.every(({ nodes, learners }) => nodes.length === replicas && learners.length === 0)) return shards;
@@ -77,7 +77,7 @@ test('when a replacement is rejected, the node keeps its replicas', async () => 
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();
   for (const key of ['g', 'n']) await requestPlacement(sim, leader, { type: 'split', key: base64(key) });
-  const placements = (shards: readonly ShardInfo[]): unknown =>
+  const placements = (shards: readonly WireShardInfo[]): unknown =>
     shards.map(({ shard, nodes }) => [shard, [...nodes].sort()]);
   const before = placements(await waitForPlacement(sim, leader));
   // The replacement is invalid, because `by` is already a voter.

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { encodeBackupRequest } from '../../../ts/proto/backup-frames.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
-import type { ShardInfo } from '../../../ts/proto/placement.js';
+import type { WireShardInfo } from '../../../ts/proto/placement.js';
 import { readBackupEntries } from '../../simulation/backup-file.js';
 import { goldenFile } from '../../support/golden.js';
 import { maskNumbers } from '../../support/messages.js';
@@ -26,7 +26,7 @@ const valueFor = (key: string): string =>
 /** Starts five nodes with four shards. Also returns a node, `backupNode`, that has no replica of `remoteShard`. */
 async function startShardedCluster(
   seed: number,
-): Promise<{ sim: Simulation; leader: number; backupNode: number; remoteShard: ShardInfo }> {
+): Promise<{ sim: Simulation; leader: number; backupNode: number; remoteShard: WireShardInfo }> {
   const sim = await Simulation.start({ seed, ids: [1, 2, 3, 4, 5] });
   const client = new FrameClient(sim);
   const leader = sim.waitForLeader();

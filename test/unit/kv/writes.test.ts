@@ -1,6 +1,6 @@
-// Unit tests of `WritePipeline`, which tracks a leader's proposed writes, and `ResultDispatcher`, which delivers the
-// results of applied entries to that pipeline. A result must reach only the write that was proposed at the same index
-// and term.
+// Unit tests of `LeaderWritePipeline`, which tracks a leader's proposed writes, and `ResultDispatcher`, which delivers
+// the results of applied entries to that pipeline. A result must reach only the write that was proposed at the same
+// index and term.
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -8,12 +8,12 @@ import { seededRandom } from '../../../ts/base/random.js';
 import { PendingRequest, RequestBudget } from '../../../ts/kv/pending-request.js';
 import { LoadMeter } from '../../../ts/kv/split/load-meter.js';
 import { Counters } from '../../../ts/kv/status/metrics.js';
-import { ResultDispatcher, WritePipeline, type WritePipelineDeps } from '../../../ts/kv/write-pipeline.js';
+import { LeaderWritePipeline, ResultDispatcher, type WritePipelineDeps } from '../../../ts/kv/write-pipeline.js';
 import { BufferPool, Slab } from '../../../ts/multiraft/log/staging.js';
 import type { Replica } from '../../../ts/multiraft/replica.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
-import type { StateMachine } from '../../../ts/storage/index.js';
+import type { KvStateMachine } from '../../../ts/storage/index.js';
 import { REJECTOR } from '../../support/rejector.js';
 import { SEED } from '../../support/seeds.js';
 import { decodeResponse, errorCodeOrKind } from '../../support/simulated/frames.js';
@@ -40,7 +40,7 @@ function encodeResults(index: number, term: number, batchResult: Uint8Array): Bu
  * collects what the writes' clients receive: the result as text, or an error code.
  */
 function setUp(proposeBatch = (): void => undefined): {
-  writes: WritePipeline;
+  writes: LeaderWritePipeline;
   responses: string[];
   apply: (bytes: Buffer) => void;
   propose: (index: number, term: number) => void;
@@ -59,7 +59,7 @@ function setUp(proposeBatch = (): void => undefined): {
     commitIndex: 0,
     status: () => ({ durableIndex: 0 }),
   } as unknown as Replica;
-  const writes = new WritePipeline(deps, replica, new LoadMeter(seededRandom(SEED)));
+  const writes = new LeaderWritePipeline(deps, replica, new LoadMeter(seededRandom(SEED)));
   const stateMachine = {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();
@@ -67,7 +67,7 @@ function setUp(proposeBatch = (): void => undefined): {
       out.set(next);
       return next.length;
     },
-  } as unknown as StateMachine;
+  } as unknown as KvStateMachine;
   const resultDispatcher = new ResultDispatcher(stateMachine);
   const reply = (frame: Uint8Array): void => {
     const body = Buffer.from(frame.subarray(16)).toString(); // Skip the frame header.

@@ -13,7 +13,7 @@ import { SnapshotManager } from '../../../ts/multiraft/snapshot/manager.js';
 import { SnapshotTraffic } from '../../../ts/multiraft/snapshot/traffic.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
-import type { StateMachine } from '../../../ts/storage/index.js';
+import type { KvStateMachine } from '../../../ts/storage/index.js';
 import type { Network } from '../../../ts/transport/network.js';
 import { diskWithSnapshot, emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
 
@@ -34,7 +34,7 @@ class Fixture {
       // Records the call and returns false, which means that the work was queued.
       apply: (_: number, to: number) => this.applyCalls.push(to) === 0,
       appliedIndex: () => this.applied,
-    } as unknown as StateMachine;
+    } as unknown as KvStateMachine;
     this.applier = new Applier(
       stateMachine,
       /* groupId */ 1,

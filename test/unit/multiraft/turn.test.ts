@@ -21,7 +21,7 @@ import {
 } from '../../../ts/multiraft/options.js';
 import { RequestTags } from '../../../ts/multiraft/request-tags.js';
 import { ProcessClock, VirtualTime } from '../../../ts/simulation/virtual-clock.js';
-import type { StateMachine } from '../../../ts/storage/index.js';
+import type { KvStateMachine } from '../../../ts/storage/index.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors } from '../../support/messages.js';
 import { REJECTOR } from '../../support/rejector.js';
@@ -101,7 +101,7 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     },
     appliedIndex: () => appliedIndex,
     executedIndex: () => appliedIndex,
-  } as unknown as StateMachine;
+  } as unknown as KvStateMachine;
   let wakeups = 0; // How often the applier (of group 1, with applied index 0) has asked to be run again.
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
   const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
@@ -162,7 +162,7 @@ test('a leader executes each committed entry once and immediately, and applies e
     execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
     apply: (_: number, to: number, wantResults: boolean) => calls.push(['apply', to, wantResults]) > 0,
     appliedIndex: () => 0,
-  } as unknown as StateMachine;
+  } as unknown as KvStateMachine;
   let wakeups = 0; // How often the applier (of group 1, with applied index 0) has asked to be run again.
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
   const applier = new Applier(stateMachine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
@@ -236,7 +236,7 @@ test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
 
 test('the applier reports backpressure while more than four executions are pending', () => {
   let executedIndex = 0;
-  const stateMachine = { execute: () => false, executedIndex: () => executedIndex } as unknown as StateMachine;
+  const stateMachine = { execute: () => false, executedIndex: () => executedIndex } as unknown as KvStateMachine;
   const applier = new Applier(
     stateMachine,
     1,
@@ -268,7 +268,7 @@ test('the apply delay grows with the number of busy groups, up to four times app
   const delayWith = (groups: number): number => {
     let dueCount = 0;
     for (let group = 1; group <= groups; group++) {
-      const applier = new Applier({} as StateMachine, group, 0, DEFAULT_NODE_LIMITS, () => dueCount++, timer);
+      const applier = new Applier({} as KvStateMachine, group, 0, DEFAULT_NODE_LIMITS, () => dueCount++, timer);
       applier.allowUpTo(1, 1);
       applier.run(() => false);
     }

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { checkAgeMs, nextVerdict } from '../../../ts/multiraft/consistency/verdict.js';
 import { NO_VERDICT, type Verdict } from '../../../ts/proto/consistency.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../../ts/proto/group-conf.js';
-import { Configuration } from '../../../ts/raft/configuration.js';
+import { RaftConfiguration } from '../../../ts/raft/configuration.js';
 
 /** Each character of `digests` is the digest of one member, and `-` is a missing one. Members 1 to 3 are the voters. */
 function verdictAfter(digests: string, previous: Partial<Verdict> = {}): Verdict {
@@ -11,7 +11,7 @@ function verdictAfter(digests: string, previous: Partial<Verdict> = {}): Verdict
     { ...NO_VERDICT, ...previous },
     {
       digests: new Map([...digests].map((digest, i) => [i + 1, digest === '-' ? undefined : digest])),
-      conf: new Configuration({ voters: [1, 2, 3], outgoing: [], learners: [4, 5] }),
+      conf: new RaftConfiguration({ voters: [1, 2, 3], outgoing: [], learners: [4, 5] }),
       startedAtMs: 7,
     },
   );

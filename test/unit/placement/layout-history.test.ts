@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LayoutHistory } from '../../../ts/placement/layout-history.js';
-import type { ShardInfo } from '../../../ts/proto/placement.js';
+import type { WireShardInfo } from '../../../ts/proto/placement.js';
 import { MemorySystemKeys } from './memory-system-keys.js';
 
 const LAYOUTS_KEPT = 1_000;
@@ -11,7 +11,7 @@ const LAYOUTS_KEPT = 1_000;
 /**
  * Returns a shard's descriptor after `moveCount` moves. The count is stored as its node id, so each version differs.
  */
-const shardAfterMoves = (shard: number, moveCount: number): ShardInfo => ({
+const shardAfterMoves = (shard: number, moveCount: number): WireShardInfo => ({
   ...{ shard, start: '', end: '', nodes: [moveCount], learners: [], leader: 0, bytes: 0, pinned: false, wanted: [] },
 });
 

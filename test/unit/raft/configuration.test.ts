@@ -2,7 +2,7 @@
 // the new set, and `outgoing` the old one, which is empty unless the configuration is joint.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { Configuration } from '../../../ts/raft/configuration.js';
+import { RaftConfiguration } from '../../../ts/raft/configuration.js';
 import { InvariantError } from '../../../ts/raft/invariant.js';
 import { fc } from '../../support/fast-check.js';
 
@@ -18,7 +18,7 @@ describe('configuration', () => {
       // `values[id]` is a number per replica, such as its match index.
       fc.property(ids, idsOrEmpty, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
         const getValue = (id: number): number => values[id] ?? 0;
-        const quorumValue = new Configuration({ voters, outgoing, learners: [] }).quorumValue(getValue);
+        const quorumValue = new RaftConfiguration({ voters, outgoing, learners: [] }).quorumValue(getValue);
         const isReached = (value: number) =>
           [voters, outgoing].every((voterSet) => hasMajority(voterSet, (id) => getValue(id) >= value));
         assert.ok(isReached(quorumValue) && !isReached(quorumValue + 1));
@@ -36,7 +36,7 @@ describe('configuration', () => {
         const canStillWin = voterSets.every((voterSet) => hasMajority(voterSet, (id) => voteOf[id] !== false));
         const expected = won ? 'won' : canStillWin ? 'pending' : 'lost';
         assert.equal(
-          new Configuration({ voters, outgoing, learners: [] }).voteResult((id) => voteOf[id]),
+          new RaftConfiguration({ voters, outgoing, learners: [] }).voteResult((id) => voteOf[id]),
           expected,
         );
       }),
@@ -44,7 +44,7 @@ describe('configuration', () => {
   });
 
   test('a change that alters the voters enters a joint configuration, and a learner-only change does not', () => {
-    const before = new Configuration({ voters: [3, 1, 2], outgoing: [], learners: [4] });
+    const before = new RaftConfiguration({ voters: [3, 1, 2], outgoing: [], learners: [4] });
     const joint = before.transitionTo({ voters: [1, 2, 4], learners: [] });
     assert.deepEqual(
       [joint.voters, joint.outgoing, joint.allVoters, joint.isJoint],
@@ -58,7 +58,7 @@ describe('configuration', () => {
   });
 
   test('a demoted voter counts in the joint configuration, and is a learner after it', () => {
-    const before = new Configuration({ voters: [1, 2, 3], outgoing: [], learners: [4] });
+    const before = new RaftConfiguration({ voters: [1, 2, 3], outgoing: [], learners: [4] });
     const joint = before.transitionTo({ voters: [1, 2, 4], learners: [3] });
     const voteOf = (granted: number[]) => (id: number) => granted.includes(id);
     assert.equal(joint.voteResult(voteOf([1, 4])), 'lost');

@@ -5,15 +5,15 @@ import assert from 'node:assert/strict';
 import {
   type Append,
   type ConfChangeRejection,
-  type Configuration,
   type ConfState,
-  type Entry,
   type HardState,
   type InitialState,
+  type LogEntry,
   type Members,
   type Message,
   type PersistMarker,
   type RaftConfig,
+  type RaftConfiguration,
   RaftNode,
   type Ready,
   type ReplicaId,
@@ -21,7 +21,7 @@ import {
 } from '../../../ts/raft/index.js';
 
 /** A log entry with its payload. Lists of these are named `records`. The Raft core's `entries` have no payloads. */
-export interface TestEntry extends Entry {
+export interface TestEntry extends LogEntry {
   /** The payload. */
   readonly text: string;
 }
@@ -170,7 +170,7 @@ export class TestReplica {
     return null;
   }
 
-  #proposeConf(conf: Configuration): void {
+  #proposeConf(conf: RaftConfiguration): void {
     const proposed = this.raft.proposeConf(ENTRY_BYTES, conf);
     if ('index' in proposed) this.#pendingTexts.set(`${this.raft.term}/${proposed.index}`, formatConf(conf));
   }
@@ -310,7 +310,7 @@ export class TestReplica {
     this.raft.onInstalled(index, this.disk.conf ?? this.#initialConf);
   }
 
-  #textOf(entry: Entry, ready: Ready): string {
+  #textOf(entry: LogEntry, ready: Ready): string {
     const text = this.#pendingTexts.get(`${entry.term}/${entry.index}`);
     this.#pendingTexts.delete(`${entry.term}/${entry.index}`);
     return text ?? (ready.noopEntry?.index === entry.index ? 'noop' : '');

@@ -7,7 +7,7 @@ import { allocateWriteFrame, stampRequest, stampSession } from '../../../ts/prot
 import { encodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import { encodeRaftFrame } from '../../../ts/proto/peer-frames.js';
-import { Configuration } from '../../../ts/raft/configuration.js';
+import { RaftConfiguration } from '../../../ts/raft/configuration.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { DiskImage, type EntryHeader, type HardState, type RecoveredLog } from '../../simulation/disk-image.js';
 import { InvariantChecker } from '../../simulation/invariant-checker.js';
@@ -20,7 +20,7 @@ interface RaftState {
   commit: number;
   firstIndex: number;
   lastIndex: number;
-  conf: Configuration;
+  conf: RaftConfiguration;
 }
 
 interface RaftMethods {
@@ -30,7 +30,7 @@ interface RaftMethods {
   ready(): object;
 }
 
-const THREE_VOTERS = new Configuration({ voters: [1, 2, 3], outgoing: [], learners: [] });
+const THREE_VOTERS = new RaftConfiguration({ voters: [1, 2, 3], outgoing: [], learners: [] });
 
 /** A replica on its own node, whose state the test sets directly. */
 class FakeReplica {

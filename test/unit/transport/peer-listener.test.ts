@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import type { Clock } from '../../../ts/base/clock.js';
 import { SILENT_LOGGER } from '../../../ts/base/logger.js';
 import { PeerListener } from '../../../ts/transport/peer-listener.js';
-import type { ConnectionEvents } from '../../../ts/transport/tcp-connection.js';
+import type { TcpConnectionEvents } from '../../../ts/transport/tcp-connection.js';
 
 test('retrying to bind an unavailable address does not leak event listeners', async () => {
   const warnings: string[] = [];
@@ -24,7 +24,7 @@ test('retrying to bind an unavailable address does not leak event listeners', as
       clock,
       logger: SILENT_LOGGER,
       keepAlive: false,
-      events: {} as ConnectionEvents,
+      events: {} as TcpConnectionEvents,
     };
     void new PeerListener({ ...options, onListenStatus: () => undefined }).open();
   });

@@ -43,7 +43,7 @@ export interface Difference {
   readonly verdict: 'regression' | 'improvement' | 'within tolerance' | 'inconclusive';
 }
 
-export interface Comparison {
+export interface RunComparison {
   readonly clusters: { readonly baseline: string; readonly candidate: string };
   readonly differences: readonly Difference[];
   readonly warnings: readonly string[];
@@ -172,7 +172,7 @@ export function compareRuns(
   baselines: readonly Run[],
   candidates: readonly Run[],
   { tolerancePercent, force }: { tolerancePercent: number; force: boolean },
-): Comparison {
+): RunComparison {
   rejectDuplicates([...baselines, ...candidates]);
   const [first = []] = baselines;
   const mismatch = [...new Set([...baselines, ...candidates].flatMap((run) => planDifferences(first, run)))].join(', ');
@@ -205,7 +205,7 @@ export function compareRuns(
   return { clusters: { baseline: clusterOf(baselines), candidate: clusterOf(candidates) }, differences, warnings };
 }
 
-export function renderComparison({ clusters, differences, warnings }: Comparison): string {
+export function renderComparison({ clusters, differences, warnings }: RunComparison): string {
   const formatChange = (percent: number): string => `${percent < 0 ? '' : '+'}${percent.toFixed(1)}%`;
   const rows = differences.map(({ rate, name, unit, baseline, candidate, changePercent, intervalPercent, verdict }) => {
     const format = (value: number | undefined): string => {

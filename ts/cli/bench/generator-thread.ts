@@ -7,7 +7,7 @@ import { Client } from '../../client/client.js';
 import { type Load, LoadGenerator } from './generator.js';
 import { OperationSource, shareOf } from './operation-source.js';
 import { Recorder } from './tally.js';
-import type { Command, Reply, Request, ThreadData } from './threads.js';
+import type { Request, ThreadCommand, ThreadData, ThreadReply } from './threads.js';
 
 const FILL_IN_FLIGHT = { puts: 1_000, bytes: 16 * MiB };
 const FILL_ATTEMPTS_MAX = 3;
@@ -18,7 +18,7 @@ const DRAIN_MS_MAX = 1_000;
 const { assignment, connection, filledCount } = workerData as ThreadData;
 const { plan } = assignment;
 
-function createCommands(clients: readonly Client[]): Record<Command, (load?: Load) => Promise<unknown>> {
+function createCommands(clients: readonly Client[]): Record<ThreadCommand, (load?: Load) => Promise<unknown>> {
   const recorder = new Recorder();
   const source = new OperationSource(assignment, clients, recorder);
   const generator = new LoadGenerator(source, recorder);
@@ -85,7 +85,7 @@ const commands = Promise.all(connections).then(createCommands);
 commands.catch(() => undefined); // Each command reports the failure.
 
 parentPort?.on('message', async ({ id, command, load }: Request) => {
-  const reply = (message: Reply): void => parentPort?.postMessage(message);
+  const reply = (message: ThreadReply): void => parentPort?.postMessage(message);
   try {
     reply({ id, kind: 'result', result: await (await commands)[command](load) });
   } catch (error) {

@@ -7,7 +7,7 @@ const LATENCY_US_MIN = 0.001;
 
 export const PERCENTILES = [50, 90, 95, 99, 99.9, 99.99] as const;
 
-export interface Histogram {
+export interface LatencyHistogram {
   readonly buckets: Map<number, number>;
   count: number;
   sumUs: number;
@@ -23,13 +23,19 @@ export interface LatencySummary {
   readonly percentilesUs: Readonly<Record<string, number>>;
 }
 
-export const emptyHistogram = (): Histogram => ({ buckets: new Map(), count: 0, sumUs: 0, minUs: Infinity, maxUs: 0 });
+export const emptyHistogram = (): LatencyHistogram => ({
+  buckets: new Map(),
+  count: 0,
+  sumUs: 0,
+  minUs: Infinity,
+  maxUs: 0,
+});
 
 export function addCount<Key>(counts: Map<Key, number>, key: Key, count = 1): void {
   counts.set(key, (counts.get(key) ?? 0) + count);
 }
 
-export function recordLatency(histogram: Histogram, latencyUs: number): void {
+export function recordLatency(histogram: LatencyHistogram, latencyUs: number): void {
   const us = Math.max(LATENCY_US_MIN, latencyUs);
   addCount(histogram.buckets, Math.round(Math.log(us) * BUCKETS_PER_E_FOLD));
   histogram.count += 1;
@@ -38,7 +44,7 @@ export function recordLatency(histogram: Histogram, latencyUs: number): void {
   if (us > histogram.maxUs) histogram.maxUs = us;
 }
 
-export function mergeHistogram(into: Histogram, from: Histogram): void {
+export function mergeHistogram(into: LatencyHistogram, from: LatencyHistogram): void {
   for (const [bucket, count] of from.buckets) addCount(into.buckets, bucket, count);
   into.count += from.count;
   into.sumUs += from.sumUs;
@@ -53,7 +59,10 @@ const round = (us: number): number => Math.round(us * 100) / 100;
  *
  * @param slowerCount - Further operations, which rank above all recorded ones. A percentile among them is absent.
  */
-export function percentilesOf({ buckets, count, minUs, maxUs }: Histogram, slowerCount = 0): Record<string, number> {
+export function percentilesOf(
+  { buckets, count, minUs, maxUs }: LatencyHistogram,
+  slowerCount = 0,
+): Record<string, number> {
   const percentilesUs: Record<string, number> = {};
   let rank = 0;
   for (const bucket of Int32Array.from(buckets.keys()).sort()) {
@@ -66,7 +75,7 @@ export function percentilesOf({ buckets, count, minUs, maxUs }: Histogram, slowe
   return percentilesUs;
 }
 
-export function summarizeLatency(histogram: Histogram): LatencySummary | null {
+export function summarizeLatency(histogram: LatencyHistogram): LatencySummary | null {
   const { count, sumUs, minUs, maxUs } = histogram;
   if (count === 0) return null;
   const percentilesUs = percentilesOf(histogram);

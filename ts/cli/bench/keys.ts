@@ -1,5 +1,5 @@
 // Generates the keys of a benchmark. The same seed produces the same sequence.
-import { type Distribution, isYcsb, type Workload } from './plan.js';
+import { type Distribution, isYcsb, type WorkloadName } from './plan.js';
 
 const ASCII_ZERO = 0x30;
 const ZIPF_THETA = 0.99;
@@ -84,7 +84,7 @@ export function keyIndexGenerator(
  * Returns the function that maps an index to the number in its key. YCSB hashes the index, so that inserts land all
  * over the key space instead of at its end.
  */
-export function keyNumbering(workload: Workload): (index: number) => number {
+export function keyNumbering(workload: WorkloadName): (index: number) => number {
   return isYcsb(workload) ? scramble : (index) => index;
 }
 

@@ -30,9 +30,9 @@ export const WORKLOADS = [
   'watch',
   ...(Object.keys(YCSB_WORKLOADS) as YcsbWorkload[]),
 ] as const;
-export type Workload = (typeof WORKLOADS)[number];
+export type WorkloadName = (typeof WORKLOADS)[number];
 
-export const isYcsb = (workload: Workload): workload is YcsbWorkload => workload in YCSB_WORKLOADS;
+export const isYcsb = (workload: WorkloadName): workload is YcsbWorkload => workload in YCSB_WORKLOADS;
 
 export function operationMix({ workload, readPercent }: BenchPlan): OperationMix {
   if (isYcsb(workload)) return YCSB_WORKLOADS[workload];
@@ -51,7 +51,7 @@ export function kindsOf(plan: BenchPlan): string[] {
 export type Sweep = 'auto' | readonly number[];
 
 export interface BenchPlan {
-  readonly workload: Workload;
+  readonly workload: WorkloadName;
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
   readonly threads: number;

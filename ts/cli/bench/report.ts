@@ -5,7 +5,7 @@ import { PERCENTILES } from './histogram.js';
 import type { Measurement, TimelineSample } from './measure.js';
 import type { BenchPlan } from './plan.js';
 import type { ClusterDescription, ServerFigures } from './servers.js';
-import { errorsOf, failuresOf, type Verdict } from './thresholds.js';
+import { errorsOf, failuresOf, type ThresholdVerdict } from './thresholds.js';
 
 /** A thread whose event loop is busier than this delays the operations and their responses. */
 const UTILIZATION_MAX = 0.85;
@@ -16,7 +16,7 @@ export interface BenchResult extends Measurement {
   readonly servers: ServerFigures;
   /** The number of reads of a key that does not exist. */
   readonly misses: number;
-  readonly thresholds: readonly Verdict[];
+  readonly thresholds: readonly ThresholdVerdict[];
 }
 
 /** The result of a single run, or those of the steps of a sweep. */
@@ -113,7 +113,7 @@ export function describeCaveats(result: BenchResult): string[] {
   return caveats.flatMap((text) => (text === false ? [] : `warning: ${text}`));
 }
 
-export function describeVerdict({ name, unit, limit, actual, passed }: Verdict): string {
+export function describeVerdict({ name, unit, limit, actual, passed }: ThresholdVerdict): string {
   const format = (value: number): string =>
     unit === 'microseconds' ? formatLatency(value) : formatNumber(value) + (unit === 'percent' ? '%' : '');
   const measured = actual === null ? 'unknown, because too few operations succeeded' : format(actual);

@@ -1,9 +1,9 @@
 // What a load generator has recorded in some period. Tallies are plain data, and add up across periods and threads.
-import { addCount, emptyHistogram, type Histogram, mergeHistogram, recordLatency } from './histogram.js';
+import { addCount, emptyHistogram, type LatencyHistogram, mergeHistogram, recordLatency } from './histogram.js';
 
 export interface KindTally {
-  readonly latency: Histogram;
-  readonly serviceLatency: Histogram;
+  readonly latency: LatencyHistogram;
+  readonly serviceLatency: LatencyHistogram;
   failed: number;
 }
 

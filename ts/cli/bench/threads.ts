@@ -15,15 +15,15 @@ export interface ThreadData {
 }
 
 /** `interrupt` ends a fill and limits the wait for responses. `close` ends a fill and disconnects. */
-export type Command = 'connect' | 'fill' | 'start' | 'take' | 'stop' | 'interrupt' | 'close';
+export type ThreadCommand = 'connect' | 'fill' | 'start' | 'take' | 'stop' | 'interrupt' | 'close';
 
 export interface Request {
   readonly id: number;
-  readonly command: Command;
+  readonly command: ThreadCommand;
   readonly load: Load | undefined;
 }
 
-export type Reply = { readonly id: number } & (
+export type ThreadReply = { readonly id: number } & (
   | { readonly kind: 'result'; readonly result: unknown }
   | { readonly kind: 'error'; readonly code: ErrorCode; readonly message: string }
 );
@@ -40,7 +40,7 @@ export class GeneratorThreads implements LoadSource {
       const assignment = { plan, thread, prefixes };
       const workerData: ThreadData = { assignment, connection, filledCount: this.#filledCount };
       return new Worker(new URL('./generator-thread.js', import.meta.url), { workerData })
-        .on('message', (reply: Reply) => this.#onReply(reply))
+        .on('message', (reply: ThreadReply) => this.#onReply(reply))
         .on('error', (error) => {
           this.#crash = error;
           for (const { reject } of this.#pending.values()) reject(error);
@@ -53,7 +53,7 @@ export class GeneratorThreads implements LoadSource {
   }
 
   /** Runs a command in all threads. */
-  async run(command: Command, load?: Load): Promise<unknown[]> {
+  async run(command: ThreadCommand, load?: Load): Promise<unknown[]> {
     if (this.#crash !== undefined) throw this.#crash;
     const request = (worker: Worker): Promise<unknown> =>
       new Promise((resolve, reject) => {
@@ -79,7 +79,7 @@ export class GeneratorThreads implements LoadSource {
     await Promise.all(this.#workers.map((worker) => worker.terminate()));
   }
 
-  #onReply(reply: Reply): void {
+  #onReply(reply: ThreadReply): void {
     const call = this.#pending.get(reply.id);
     this.#pending.delete(reply.id);
     if (reply.kind === 'result') call?.resolve(reply.result);

@@ -25,7 +25,7 @@ export interface Thresholds {
   readonly latencies: readonly LatencyLimit[];
 }
 
-export interface Verdict {
+export interface ThresholdVerdict {
   readonly name: string;
   readonly unit: Amount['unit'] | 'microseconds';
   readonly limit: number;
@@ -74,9 +74,14 @@ function percentOfTarget({ operations, seconds }: Measurement, rate: number): nu
 }
 
 /** @param rate - The target rate, or 0 for a closed loop. */
-export function judge(measurement: Measurement, rate: number, thresholds: Thresholds): Verdict[] {
+export function judge(measurement: Measurement, rate: number, thresholds: Thresholds): ThresholdVerdict[] {
   const { errors, throughput, latencies } = thresholds;
-  const atMost = (name: string, unit: Verdict['unit'], limit: number, actual: number | null = null): Verdict => {
+  const atMost = (
+    name: string,
+    unit: ThresholdVerdict['unit'],
+    limit: number,
+    actual: number | null = null,
+  ): ThresholdVerdict => {
     return { name, unit, limit, actual, passed: actual !== null && actual <= limit };
   };
   const verdicts = [atMost('errors', errors.unit, errors.value, failuresOf(measurement)[errors.unit])];

@@ -7,7 +7,7 @@ import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
 import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import type { RunCommand } from '../action.js';
-import { type BackupTarget, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
+import { type BackupOutput, commitBackupFile, discardBackupFile, resolveBackupTarget } from '../backup-target.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write, writeResult } from '../io.js';
 import { addBackupCatalogCommands } from './backup-catalog.js';
@@ -64,7 +64,7 @@ function formatBackupSummary(snapshots: readonly InspectedSnapshot[]): string {
 }
 
 /** Downloads the backup from any node. If the transfer is interrupted, it starts over, possibly from another node. */
-async function download(client: Client, target: BackupTarget, io: Io): Promise<void> {
+async function download(client: Client, target: BackupOutput, io: Io): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     let receivedData = false;
     const bytes = async function* (): AsyncGenerator<Uint8Array> {

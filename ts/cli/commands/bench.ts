@@ -12,7 +12,7 @@ import {
   kindsOf,
   type Sweep,
   WORKLOADS,
-  type Workload,
+  type WorkloadName,
   YCSB_WORKLOADS,
 } from '../bench/plan.js';
 import type { BenchResult } from '../bench/report.js';
@@ -85,7 +85,7 @@ function prefixArgument(prefix: string): string {
   );
 }
 
-function rejectFlagsOfOtherWorkloads(workload: Workload, flags: BenchFlags): void {
+function rejectFlagsOfOtherWorkloads(workload: WorkloadName, flags: BenchFlags): void {
   for (const [flag, value, owner] of [
     ['--read-percent', flags.readPercent, 'mixed'],
     ['--txn-keys', flags.txnKeys, 'txn'],
@@ -131,7 +131,7 @@ function validateKeys({ workload, keys, keyBytes, threads, distribution, txnKeys
     throw invalidValue('--keys', keys, 'each thread needs its own keys', 'raise --keys or lower --threads');
 }
 
-function benchPlanFromOptions(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
+function benchPlanFromOptions(workload: WorkloadName, flags: BenchFlags, io: Io): BenchPlan {
   rejectFlagsOfOtherWorkloads(workload, flags);
   // A YCSB record has ten fields of 100 bytes.
   const defaults = isYcsb(workload)
@@ -218,7 +218,7 @@ async function report(
   return steps.every(({ thresholds }) => thresholds.every(({ passed }) => passed)) ? EXIT.ok : EXIT.notFound;
 }
 
-async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<number> {
+async function bench(workload: WorkloadName, flags: BenchFlags, io: Io): Promise<number> {
   const plan = benchPlanFromOptions(workload, flags, io);
   validateKeys(plan);
   const thresholds = thresholdsFromOptions(flags, plan);

@@ -6,7 +6,7 @@ import { MiB } from '../../base/limits.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { EtcdGateway, GatewayError, STATUS } from './etcd-gateway.js';
 import { findSizeProblem } from './json-lines.js';
-import type { Batch, ImportSource, OnUnsupported, Selection } from './source.js';
+import type { ImportBatch, ImportSource, OnUnsupported, Selection } from './source.js';
 import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
 
 /** etcd limits a page by keys and not by bytes, so the limit follows the size of the values. */
@@ -42,7 +42,7 @@ export class EtcdSource implements ImportSource {
     this.#gateway = new EtcdGateway(server);
   }
 
-  async *read(): AsyncGenerator<Batch> {
+  async *read(): AsyncGenerator<ImportBatch> {
     try {
       let { scanId, revision, key } = await this.#findStart();
       for (;;) {

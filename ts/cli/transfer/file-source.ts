@@ -9,7 +9,7 @@ import { integerArgument } from '../commands/client-options.js';
 import { invalidValue } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
-import type { Batch, ImportSource, Selection } from './source.js';
+import type { ImportBatch, ImportSource, Selection } from './source.js';
 import { cannotResume, fingerprint } from './source-server.js';
 
 export class FileSource implements ImportSource {
@@ -41,7 +41,7 @@ export class FileSource implements ImportSource {
     this.#warn = warn;
   }
 
-  async *read(): AsyncGenerator<Batch> {
+  async *read(): AsyncGenerator<ImportBatch> {
     this.#input = this.#open();
     try {
       for await (const lines of readLines(this.#input)) {
@@ -81,7 +81,7 @@ export class FileSource implements ImportSource {
     }
   }
 
-  #takeBatch(): Batch {
+  #takeBatch(): ImportBatch {
     const [entries, parts] = [this.#entries, this.#parts];
     [this.#entries, this.#parts] = [[], []];
     this.#partKeys.clear();

@@ -5,7 +5,7 @@ import { onAbort } from '../../client/abort.js';
 import type { KeyValue, PutEntry } from '../../client/key-value.js';
 import { PUT_ALL_WINDOW } from '../../client/put-all.js';
 import { type CollectionPart, type CollectionWriter, writePart } from './collection-parts.js';
-import type { Batch } from './source.js';
+import type { ImportBatch } from './source.js';
 
 export class Importer {
   /** The number of leading entries that are certainly stored. */
@@ -27,7 +27,7 @@ export class Importer {
   }
 
   /** Stores all batches. After a failure it still waits for the writes in flight, so that `position` is final. */
-  async run(batches: AsyncIterable<Batch>): Promise<void> {
+  async run(batches: AsyncIterable<ImportBatch>): Promise<void> {
     // Reading is not awaited, because an idle source must not delay the report of a failure.
     await new Promise<void>((resolve) => {
       onAbort(this.#stop.signal, resolve);
@@ -41,7 +41,7 @@ export class Importer {
     this.#stop.abort(new EraftError('ERAFT_ABORTED', 'the import was interrupted\n  do:   resume or repeat it'));
   }
 
-  async #read(batches: AsyncIterable<Batch>): Promise<void> {
+  async #read(batches: AsyncIterable<ImportBatch>): Promise<void> {
     for await (const batch of batches) {
       if (this.#stop.signal.aborted) return;
       const { entries, parts = [], position } = batch;
@@ -65,7 +65,7 @@ export class Importer {
     this.position = position ?? this.position;
   }
 
-  #write({ entries, position }: Batch, onSubmitted: () => void): void {
+  #write({ entries, position }: ImportBatch, onSubmitted: () => void): void {
     const count = entries.length;
     const bytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
     this.#pendingEntries += count;

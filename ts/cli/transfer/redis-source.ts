@@ -9,7 +9,7 @@ import { type CollectionType, isCollectionType } from '../../proto/collection-ty
 import { UsageError } from '../exit.js';
 import { type CollectionPart, concatenate, findElementProblem, readParts } from './collection-parts.js';
 import { findSizeProblem } from './json-lines.js';
-import type { Batch, ImportSource, OnUnsupported, Selection } from './source.js';
+import type { ImportBatch, ImportSource, OnUnsupported, Selection } from './source.js';
 import { cannotResume, fingerprint, type SourceServer, sourceError } from './source-server.js';
 
 const SCAN_COUNT = 1_000;
@@ -48,7 +48,7 @@ export class RedisSource implements ImportSource {
     });
   }
 
-  async *read(): AsyncGenerator<Batch> {
+  async *read(): AsyncGenerator<ImportBatch> {
     try {
       await this.#connect();
       yield* this.#scan(await this.#identify());
@@ -82,7 +82,7 @@ export class RedisSource implements ImportSource {
     return runId && fingerprint(`${runId}/${this.#server.database}`, this.#selection.prefix);
   }
 
-  async *#scan(scanId: string | undefined): AsyncGenerator<Batch> {
+  async *#scan(scanId: string | undefined): AsyncGenerator<ImportBatch> {
     const { prefix, resume } = this.#selection;
     const pattern = Buffer.from(`${prefix.toString('latin1').replace(/[\\*?[\]]/g, '\\$&')}*`, 'latin1');
     if (resume !== undefined && !new RegExp(`^${scanId}\\.\\d+$`).test(resume))
@@ -100,7 +100,7 @@ export class RedisSource implements ImportSource {
     } while (cursor !== '0');
   }
 
-  async *#readCollections(keys: Buffer[], types: string[]): AsyncGenerator<Batch> {
+  async *#readCollections(keys: Buffer[], types: string[]): AsyncGenerator<ImportBatch> {
     const readers = types.flatMap((type, i) =>
       isCollectionType(type) ? this.#readCollection(keys[i] as Buffer, type) : [],
     );

@@ -2,7 +2,7 @@
 import type { PutEntry } from '../../client/key-value.js';
 import type { CollectionPart } from './collection-parts.js';
 
-export interface Batch {
+export interface ImportBatch {
   readonly entries: readonly PutEntry[];
   /** They are written after the entries. */
   readonly parts?: readonly CollectionPart[];
@@ -12,7 +12,7 @@ export interface Batch {
 
 export interface ImportSource {
   /** Yields batches of bounded size, which may be empty. */
-  read(): AsyncIterable<Batch>;
+  read(): AsyncIterable<ImportBatch>;
   /** Releases files and connections, also while a read is pending. */
   close(): void;
 }

@@ -1,7 +1,7 @@
 // The public shard types, and their conversion from the wire format and to JSON.
 
 import { type OwnedBytes, toJsonBytes } from '../../base/bytes.js';
-import type { Configuration as WireConfiguration, ShardInfo as WireShardInfo } from '../../proto/placement.js';
+import type { WireConfiguration, WireShardInfo } from '../../proto/placement.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { ShardStatus } from '../../proto/status.js';
 

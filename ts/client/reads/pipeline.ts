@@ -10,7 +10,7 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entry-reader.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { BufferPool } from '../../proto/growable-buffers.js';
+import { ScratchPool } from '../../proto/growable-buffers.js';
 import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { malformed } from '../../proto/table-reader.js';
 import { type CallLocation, isAwaited, latestDeadline, type PendingCalls, type Turn } from '../call.js';
@@ -46,7 +46,7 @@ export class ReadBacklog {
   bytes = 0;
   /** Reads that `shard` has rejected because it has split. The router takes them once it has a newer shard map. */
   readonly misrouted = new Set<{ readonly shard: Shard; readonly reads: readonly UnbatchedRead[] }>();
-  readonly scratchPool = new BufferPool(() => new ReadKeyBuffer());
+  readonly scratchPool = new ScratchPool(() => new ReadKeyBuffer());
   readonly #keysMax: number;
   readonly #bytesMax: number;
 

@@ -14,7 +14,7 @@ import {
   validateSignal,
   validateTimeout,
 } from '../options.js';
-import type { Args, RedisRequest } from './request.js';
+import type { CommandWords, RedisRequest } from './request.js';
 import type { RedisRequests } from './requests.js';
 import { RedisError, type RedisResult } from './result.js';
 import { EVAL } from './scripts.js';
@@ -122,7 +122,7 @@ export function encodeWord(word: unknown): Buffer {
 }
 
 /** Checks the command's name and arity, and finds its keys. */
-function parseCommand(args: Args): { args: Args; keys: Args } {
+function parseCommand(args: CommandWords): { args: CommandWords; keys: CommandWords } {
   const name = args[0]?.toString('utf8', 0, 32).toLowerCase() ?? '';
   const isScript = name === 'eval' || name === 'eval_ro';
   const spec = isScript ? { arity: -3, keys: scriptKeys } : redisCommandSpec(args);
@@ -136,7 +136,7 @@ function parseCommand(args: Args): { args: Args; keys: Args } {
   return { args: isScript ? args.with(0, EVAL[name]) : args, keys: spec.keys(args) };
 }
 
-function scriptKeys(args: Args): Args {
+function scriptKeys(args: CommandWords): CommandWords {
   return args.slice(3, 3 + Math.max(0, Number(args[2]?.toString()) || 0));
 }
 

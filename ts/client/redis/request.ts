@@ -11,7 +11,7 @@ import type { RedisResult } from './result.js';
 import { DIGEST_BYTES, type ScriptDigests, storedSourceOf } from './scripts.js';
 import type { RequestSequence } from './sequence.js';
 
-export type Args = readonly Buffer[];
+export type CommandWords = readonly Buffer[];
 
 /** One execution of a script or transaction. */
 export interface Execution<Result> {
@@ -35,9 +35,9 @@ export interface RequestObserver {
 
 /** Commands that the state machine executes atomically. */
 export interface RedisRequest {
-  readonly commands: readonly Args[];
+  readonly commands: readonly CommandWords[];
   /** The keys that determine the shards. Without keys, the request runs in the shard with the lowest key range. */
-  readonly keys: Args;
+  readonly keys: CommandWords;
   readonly resp3: boolean;
   /** The keys under WATCH, each with the version stamp (revision and expiry time) that it had when WATCH ran. */
   readonly watched?: Iterable<readonly [key: string, stamp: string]> | undefined;
@@ -63,7 +63,7 @@ export interface RedisRequest {
 }
 
 /** What varies between the executions of one request. */
-export interface Attempt {
+export interface RequestAttempt {
   /** Undefined until an execution has lacked keys or pages. */
   readonly discovery: Discovery | undefined;
   /** The Unix time that the commands see. Zero selects the shard's own time. */
@@ -75,7 +75,7 @@ export interface Attempt {
 export const DECLARED_KEYS_MAX = 16_000;
 
 /** Returns the size that the commands have in the Raft log, once the shard has stored their scripts. */
-export function encodedBytes(commands: readonly Args[]): number {
+export function encodedBytes(commands: readonly CommandWords[]): number {
   let bytes = listsBytes(commands);
   for (const args of commands) bytes -= (storedSourceOf(args)?.length ?? DIGEST_BYTES) - DIGEST_BYTES;
   return bytes;
@@ -102,7 +102,7 @@ export function isValidKey(key: Buffer): boolean {
  */
 export function encodeRequest(
   { commands, keys, resp3, watched = [], ifUnchanged, aclScope }: RedisRequest,
-  { discovery, timeMs, includesSources }: Attempt,
+  { discovery, timeMs, includesSources }: RequestAttempt,
   digests: ScriptDigests,
   runId: Uint8Array,
   hasPredecessor: boolean,
@@ -135,7 +135,7 @@ export function encodeRequest(
  * Returns the distinct keys in descending order. If they do not fit into a write batch, returns only the greatest and
  * the least. Those two suffice if they are in the same shard, because all keys between them are then in that shard too.
  */
-function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number): Args {
+function keysToDeclare(keys: CommandWords, subcommandCount: number, valueBytes: number): CommandWords {
   const first = keys[0];
   if (first !== undefined && isValidKey(first) && keys.every((key) => key === first || compareKeys(key, first) === 0))
     return [first];
@@ -146,7 +146,7 @@ function keysToDeclare(keys: Args, subcommandCount: number, valueBytes: number):
   return fits ? unique : unique.filter((_, i) => i === 0 || i === unique.length - 1);
 }
 
-export function distinctKeysDescending(keys: Args): Args {
+export function distinctKeysDescending(keys: CommandWords): CommandWords {
   const sorted = keys.filter(isValidKey).sort((a, b) => compareKeys(b, a));
   return sorted.filter((key, i) => i === 0 || compareKeys(key, sorted[i - 1] ?? key) !== 0);
 }

@@ -8,7 +8,7 @@ import type { ClientShardMap } from '../shard-map.js';
 import { WriteCall } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 import { commandsBytes, Discovery } from './discovery.js';
-import { type Attempt, encodeRequest, isReadOnly, type RedisRequest } from './request.js';
+import { encodeRequest, isReadOnly, type RedisRequest, type RequestAttempt } from './request.js';
 import { POSTPONED, RESULT_DECODER, type RedisResult } from './result.js';
 import type { ScriptDigests } from './scripts.js';
 import type { RequestSequence, Run, SequencedRequest } from './sequence.js';
@@ -46,7 +46,7 @@ class RedisCall extends WriteCall {
   }
 }
 
-export class Submission implements SequencedRequest, Attempt {
+export class Submission implements SequencedRequest, RequestAttempt {
   order = 0;
   includesSources = false;
   readonly deadline: number;

@@ -18,7 +18,7 @@ import {
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
-import { BufferPool } from '../../proto/growable-buffers.js';
+import { ScratchPool } from '../../proto/growable-buffers.js';
 import { type CallLocation, isAwaited } from '../call.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
@@ -91,7 +91,7 @@ export class QueuedBatch implements WriteLocation {
    *
    * A requeued batch reuses its frame if all of its calls are still pending.
    */
-  seal(scratchPool: BufferPool<CommandBuffer>): Buffer | undefined {
+  seal(scratchPool: ScratchPool<CommandBuffer>): Buffer | undefined {
     if (this.scratch !== undefined) this.#frame = finishFrame(this.scratch, scratchPool);
     this.scratch = undefined;
     if (this.#frame === undefined || !isAwaited(this.calls)) return undefined;
@@ -104,7 +104,7 @@ export class QueuedBatch implements WriteLocation {
 }
 
 /** Builds a frame of writes from another frame, and stores their new positions in their calls. */
-function rebatchWrites(writes: readonly UnbatchedWrite[], scratchPool: BufferPool<CommandBuffer>): Buffer {
+function rebatchWrites(writes: readonly UnbatchedWrite[], scratchPool: ScratchPool<CommandBuffer>): Buffer {
   const scratch = scratchPool.acquire();
   for (const { call, commands } of writes) {
     call.firstHeader = scratch.headerCount;
@@ -115,7 +115,7 @@ function rebatchWrites(writes: readonly UnbatchedWrite[], scratchPool: BufferPoo
 }
 
 /** Copies the commands into a frame, and releases their buffer. */
-function finishFrame(scratch: CommandBuffer, scratchPool: BufferPool<CommandBuffer>): Buffer {
+function finishFrame(scratch: CommandBuffer, scratchPool: ScratchPool<CommandBuffer>): Buffer {
   const { headerCount, dataBytes } = scratch;
   const frame = allocateWriteFrame(headerCount, dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
@@ -129,7 +129,7 @@ export class WriteBacklog {
   #calls = 0;
   /** The encoded size of the writes. */
   #bytes = 0;
-  readonly scratchPool = new BufferPool(() => new CommandBuffer());
+  readonly scratchPool = new ScratchPool(() => new CommandBuffer());
   readonly #callsMax: number;
   readonly #bytesMax: number;
 

@@ -1,18 +1,22 @@
 import type { CpuMonitor } from '../../base/cpu-monitor.js';
 import { LOAD_REPORT_LEADERS_MAX, type LoadReport } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 
 /** Reports this node's utilization and busiest leaders to the placement controller (ts/placement/leader-load.ts). */
 export class LoadReporter {
   readonly #cpu: CpuMonitor | undefined;
-  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #send: (report: LoadReport) => void;
   /** Each shard's operation count at the last sample. */
-  readonly #operations = new WeakMap<Shard, number>();
+  readonly #operations = new WeakMap<LocalShard, number>();
   #sampledAt = Number.NEGATIVE_INFINITY;
 
-  constructor(cpu: CpuMonitor | undefined, shards: ReadonlyMap<number, Shard>, send: (report: LoadReport) => void) {
+  constructor(
+    cpu: CpuMonitor | undefined,
+    shards: ReadonlyMap<number, LocalShard>,
+    send: (report: LoadReport) => void,
+  ) {
     this.#cpu = cpu;
     this.#shards = shards;
     this.#send = send;

@@ -13,7 +13,7 @@ import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
 import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
@@ -47,7 +47,7 @@ interface DrainingNode {
 interface PlacementHandlerDeps {
   readonly cluster: ClusterView;
   readonly turns: TurnRequests;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;

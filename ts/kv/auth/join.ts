@@ -4,7 +4,7 @@ import { encodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeJoinToken, decodeMembersRequest } from '../../proto/members.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { JoinRequest } from '../../transport/network.js';
+import type { JoinConnection } from '../../transport/network.js';
 import type { Router } from '../routing/router.js';
 import type { AccessControl, Caller } from './access-control.js';
 import { FrameAuditor } from './frame-auditor.js';
@@ -19,7 +19,7 @@ export function handleJoinRequest(
   access: AccessControl,
   router: Router,
   frame: Uint8Array,
-  connection: JoinRequest,
+  connection: JoinConnection,
 ): void {
   const { kind, group, request: requestId } = readFrameHeader(frame);
   const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
@@ -32,7 +32,7 @@ export function handleJoinRequest(
   else dispatchAudited(router, frame, connection, caller);
 }
 
-function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+function dispatchAudited(router: Router, frame: Uint8Array, connection: JoinConnection, caller: Caller): void {
   // Writes the request and its outcome to the audit log.
   const auditor = new FrameAuditor();
   auditor.onRequest(caller, frame);

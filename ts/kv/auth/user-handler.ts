@@ -7,7 +7,7 @@ import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { isDiverged } from '../../proto/group-conf.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { RecordEvent } from '../events/event.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -50,7 +50,7 @@ interface UserHandlerDeps {
   readonly cluster: ClusterView;
   readonly turns: TurnRequests;
   readonly wallClocks: WallClocks;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly client: InternalClient;

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
 import type { ClusterView, TurnRequests } from '../../multiraft/cluster-view.js';
 import { META_GROUP } from '../../proto/frame.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { AccessControl } from './access-control.js';
 import type { Accounts } from './accounts.js';
 import type { UserStore, VersionedUserTable } from './user-store.js';
@@ -17,7 +17,7 @@ const ignore = (): void => undefined;
 interface UserRefresherDeps {
   readonly cluster: ClusterView;
   readonly turns: TurnRequests;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly userStore: UserStore;

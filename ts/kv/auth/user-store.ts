@@ -6,7 +6,7 @@ import { FRAME, FRAME_HEADER_BYTES, META_GROUP } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite, META_ROWS, type MetaRow } from '../../proto/system-frames.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import { copyBody, type InternalClient } from '../internal-client.js';
 import { readFromStorage, type StorageReadDeps } from '../storage-read.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
@@ -19,7 +19,7 @@ export interface VersionedUserTable {
 
 interface UserStoreDeps extends StorageReadDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly logger: Logger;
   readonly client: InternalClient;
 }

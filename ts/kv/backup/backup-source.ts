@@ -8,7 +8,7 @@ import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { UserStore } from '../auth/user-store.js';
 import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
@@ -36,7 +36,7 @@ export type { ByteStream };
 
 interface BackupSourceDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly wallClocks: WallClocks;
   readonly random: Random;

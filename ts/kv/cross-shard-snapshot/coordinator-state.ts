@@ -36,7 +36,7 @@ export type ActiveState = Readonly<
 >;
 
 /** The attempts that end with `needsBarrier` are merged, and continue together with `startPinning`. */
-export type Outcome = Readonly<{ phase: 'open' | 'needsBarrier'; plan: SnapshotPlan }>;
+export type AttemptOutcome = Readonly<{ phase: 'open' | 'needsBarrier'; plan: SnapshotPlan }>;
 
 /** Either all effects of the last transition have completed, with these replies in order, or one has failed. */
 export type CoordinatorEvent = Readonly<
@@ -55,16 +55,16 @@ export type CoordinatorEffect = Readonly<
   | { type: 'drop'; nodes: readonly number[] }
 >;
 
-export type Transition = readonly [
-  state: ActiveState | Outcome | Readonly<{ phase: 'failed'; error: unknown }>,
+export type CoordinatorTransition = readonly [
+  state: ActiveState | AttemptOutcome | Readonly<{ phase: 'failed'; error: unknown }>,
   ...effects: CoordinatorEffect[],
 ];
 
-export function startProbing(scope: SnapshotScope, groups: readonly number[]): Transition {
+export function startProbing(scope: SnapshotScope, groups: readonly number[]): CoordinatorTransition {
   return [{ phase: 'probing', scope, groups }, probe(groups)];
 }
 
-export function startPinning(id: number, plan: SnapshotPlan): Transition {
+export function startPinning(id: number, plan: SnapshotPlan): CoordinatorTransition {
   return [{ phase: 'pinning', plan }, ...pin(id, plan.nodeByGroup, plan.shards)];
 }
 
@@ -83,7 +83,7 @@ export function startPinning(id: number, plan: SnapshotPlan): Transition {
 // Assumes: validation starts only after all groups are pinned. Clocks do not matter: a write barrier that times out
 //          early invalidates the snapshot.
 // Tested:  cross-shard-snapshots.test.ts and snapshots-beside-transactions.test.ts in test/sim/scenarios
-export function transition(id: number, state: ActiveState, event: CoordinatorEvent): Transition {
+export function transition(id: number, state: ActiveState, event: CoordinatorEvent): CoordinatorTransition {
   if (event.type === 'failed') return fail(state, event.error);
   const { replies } = event;
   switch (state.phase) {
@@ -130,13 +130,13 @@ export function transition(id: number, state: ActiveState, event: CoordinatorEve
 //          the shard from before its commit until its last write is applied there, and the pinned state has no lock
 //          on those keys.
 // Tested:  test/sim/scenarios/shards/snapshots-beside-transactions.test.ts
-function tryWithoutBarrier(id: number, plan: SnapshotPlan): Transition {
+function tryWithoutBarrier(id: number, plan: SnapshotPlan): CoordinatorTransition {
   const [shard] = plan.shards;
   if (shard === undefined || plan.nodeByGroup.size > 1) return [{ phase: 'needsBarrier', plan }];
   return [{ phase: 'pinningAlone', plan }, send(shard.node, { type: 'pinAlone', id, shards: plan.shards })];
 }
 
-function fail(state: ActiveState, error: unknown): Transition {
+function fail(state: ActiveState, error: unknown): CoordinatorTransition {
   const failed = { phase: 'failed', error } as const;
   if (state.phase === 'probing' || state.phase === 'probingCoordinators') return [failed];
   if (state.phase === 'pinningAlone' || state.phase === 'validating') return [failed, drop(state.plan)];

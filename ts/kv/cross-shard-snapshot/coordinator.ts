@@ -16,12 +16,12 @@ import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { decodeTxnPayloadHeader, PAYLOAD_HEADER_BYTES } from '../../proto/txn.js';
 import type { InternalClient } from '../internal-client.js';
 import {
+  type AttemptOutcome,
   type CoordinatorEffect,
   type CoordinatorEvent,
-  type Outcome,
+  type CoordinatorTransition,
   startPinning,
   startProbing,
-  type Transition,
   transition,
 } from './coordinator-state.js';
 import { BARRIER_TIMEOUT_MS, PIN_TIMEOUT_MS, type SnapshotParticipant } from './participant.js';
@@ -192,7 +192,7 @@ export class SnapshotCoordinator {
   }
 
   /** Runs the state machine to its end. The effects of one transition start in order, and run concurrently. */
-  async #run(attempt: Attempt, [state, ...effects]: Transition): Promise<Outcome> {
+  async #run(attempt: Attempt, [state, ...effects]: CoordinatorTransition): Promise<AttemptOutcome> {
     const event = await Promise.all(effects.map((effect) => this.#perform(attempt, effect))).then(
       (replies): CoordinatorEvent => ({ type: 'completed', replies: replies.flat() }),
       (error): CoordinatorEvent => ({ type: 'failed', error }),

@@ -20,7 +20,7 @@ import { asEraftError, type PendingRequest } from '../pending-request.js';
 import { holderOf, type Requester } from '../requester.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 import type { SnapshotCoordinator } from './coordinator.js';
 import type { SnapshotParticipant } from './participant.js';
 import type { SnapshotScope } from './plan.js';
@@ -47,7 +47,7 @@ interface CrossShardSnapshotHandlerDeps {
   readonly coordinator: SnapshotCoordinator;
   readonly participant: SnapshotParticipant;
   readonly forwarder: Forwarder;
-  readonly shards: ReadonlyMap<number, Shard>;
+  readonly shards: ReadonlyMap<number, LocalShard>;
   readonly clock: Clock;
   /** Limits the snapshots that this node's clients hold open. */
   readonly readSnapshotsMax: number;

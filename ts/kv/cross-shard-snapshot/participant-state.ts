@@ -28,10 +28,10 @@ export type ParticipantEffect = Readonly<
   | { type: 'reject'; reason: string }
 >;
 
-export type Transition = readonly [state: ParticipantState, ...effects: ParticipantEffect[]];
+export type ParticipantTransition = readonly [state: ParticipantState, ...effects: ParticipantEffect[]];
 
 /** Returns the next state, and the effects to perform in order. The cases are in the order of the protocol. */
-export function transition(state: ParticipantState, event: ParticipantEvent): Transition {
+export function transition(state: ParticipantState, event: ParticipantEvent): ParticipantTransition {
   switch (event.type) {
     case 'pinAlone':
       if (state.phase !== 'new') break;

@@ -10,7 +10,7 @@ import type { PinnedShard, ShardLock, SnapshotStep, StepReply } from '../../prot
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { encodeUsersScan } from '../../proto/system-frames.js';
-import { clientKeysOf, type StateMachine, type TransactionLockInfo } from '../../storage/index.js';
+import { clientKeysOf, type KvStateMachine, type TransactionLockInfo } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import {
   type ParticipantEffect,
@@ -67,7 +67,7 @@ interface ApplyWait {
 export class SnapshotParticipant {
   readonly #replicas: LocalReplicas;
   readonly #client: InternalClient;
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
   readonly #clock: Clock;
   readonly #requestTurn: () => void;
   /** The snapshots in the phases `paused` and `pinned`, by id. */
@@ -79,7 +79,7 @@ export class SnapshotParticipant {
   constructor(
     replicas: LocalReplicas,
     client: InternalClient,
-    stateMachine: StateMachine,
+    stateMachine: KvStateMachine,
     clock: Clock,
     requestTurn: () => void,
   ) {

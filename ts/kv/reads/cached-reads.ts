@@ -2,24 +2,24 @@
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { StateMachine } from '../../storage/index.js';
-import type { Shard } from '../shard.js';
+import type { KvStateMachine } from '../../storage/index.js';
+import type { LocalShard } from '../shard.js';
 import type { Counters } from '../status/metrics.js';
 import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
 
 interface CachedReadsDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly counters: Counters;
 }
 
 export class CachedReads {
   readonly #deps: CachedReadsDeps;
-  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #reader: ValueLookup;
 
-  constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, Shard>) {
+  constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
     this.#shards = shards;
     this.#reader = new ValueLookup(deps.stateMachine);
@@ -65,7 +65,7 @@ export class CachedReads {
    * Finds the shard of the reader's key. A stale shard map is harmless, because the state machine reports a miss for a
    * key that has moved. Before the first split, all keys are in the meta group, the cluster's initial Raft group.
    */
-  #shardOfKey(): Shard | undefined {
+  #shardOfKey(): LocalShard | undefined {
     const { shardMap, metaReplica } = this.#deps.cluster;
     const { shards } = shardMap;
     const descriptor = shards.length > 1 ? shardMap.shardOf(this.#reader.latin1Key) : shards[0];
@@ -81,7 +81,7 @@ export class CachedReads {
 //          acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a split
 //          has moved.
 // Tested:  test/integration/embed/cached-reads.test.ts
-function canSkipReadIndex({ replica, expiry }: Shard): boolean {
+function canSkipReadIndex({ replica, expiry }: LocalShard): boolean {
   return (
     // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&

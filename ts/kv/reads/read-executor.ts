@@ -6,7 +6,7 @@ import type { RequestTags } from '../../multiraft/request-tags.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
 import { setRemainingTtls } from '../../proto/remaining-ttls.js';
-import { BATCH_HEADER_BYTES, type StateMachine } from '../../storage/index.js';
+import { BATCH_HEADER_BYTES, type KvStateMachine } from '../../storage/index.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
 import { checkLocalReadsAllowed } from './local-reads.js';
@@ -49,7 +49,7 @@ interface ReadExecutorDeps {
   readonly turns: TurnRequests;
   readonly tags: RequestTags;
   readonly bufferPool: BufferPool;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
 }
 
 /**

@@ -6,7 +6,7 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys, type ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { LogStore, StateMachine } from '../../storage/index.js';
+import type { KvStateMachine, LogStore } from '../../storage/index.js';
 import type { KeyExpiry } from '../expiry.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { LoadMeter } from '../split/load-meter.js';
@@ -31,7 +31,7 @@ interface ReadQueueDeps {
   readonly cluster: ClusterView;
   readonly bufferPool: BufferPool;
   readonly log: LogStore;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly counters: Counters;
   readonly executor: ReadExecutor;
   readonly readBudget: RequestBudget;

@@ -6,7 +6,7 @@ import type { ReplicaHandle } from '../../multiraft/replica-handle.js';
 import { FRAME } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanPage, decodeScanRequest } from '../../proto/scan-frames.js';
-import type { GroupRange, StateMachine } from '../../storage/index.js';
+import type { GroupRange, KvStateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { LINEARIZABLE_PROBE, revisionProbeFrame } from '../revision-probe.js';
@@ -49,7 +49,7 @@ interface RevisionWait {
 
 interface RevisionWaitsDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly client: InternalClient;
 }
 

@@ -6,12 +6,12 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table-reader.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import type { Forwarder } from '../routing/forwarder.js';
 import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 import { ReadSnapshotTracker } from './read-snapshots.js';
 
 const EMPTY_BYTES = new Uint8Array(0);
@@ -19,7 +19,7 @@ const NEVER_WAIT = -1;
 
 interface ScanHandlerDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly client: InternalClient;
   readonly forwarder: Forwarder;
@@ -46,7 +46,7 @@ export class ScanHandler {
    * has applied the write numbered `minRevision`. A page of an existing read snapshot needs neither, because its
    * contents were fixed when the snapshot was opened.
    */
-  handle(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
+  handle(frame: Uint8Array, pending: PendingRequest, shard: LocalShard): void {
     const body = frameBody(frame);
     const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
     // Registers the scan to be retried later, in case it hits a key that a cross-shard transaction has locked.
@@ -91,7 +91,7 @@ export class ScanHandler {
    * Called if the scan's read snapshot is not on this node. The leader has the snapshot if the request for the first
    * page was forwarded to it. Returns false if this request could not be forwarded.
    */
-  #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica }: Shard): boolean {
+  #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica }: LocalShard): boolean {
     if (replica.role === 'leader' || replica.leader === 0) return false;
     return this.#deps.forwarder.forward(frame, pending, nodeOf(replica.leader));
   }

@@ -1,14 +1,14 @@
 // The synchronous read of one key, for the node's own thread and for an application whose node runs in a worker.
 import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { CACHED_READ, type StateMachine } from '../../storage/index.js';
+import { CACHED_READ, type KvStateMachine } from '../../storage/index.js';
 
 /** The key's value; undefined if the key does not exist; or null on a cache miss, which requires an ordinary read. */
 export type CachedValue = OwnedBytes | undefined | null;
 
 /** Reads single values from the state machine's memory, through reusable buffers. */
 export class ValueLookup {
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
   /** Holds the encoded key. Each character of a JavaScript string takes at most three bytes of UTF-8. */
   readonly #keyBuffer = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
   /** Views of the start of `#keyBuffer`, by length. */
@@ -16,7 +16,7 @@ export class ValueLookup {
   #key: Uint8Array = new Uint8Array(0);
   #valueBuffer = new Uint8Array(256);
 
-  constructor(stateMachine: StateMachine) {
+  constructor(stateMachine: KvStateMachine) {
     this.#stateMachine = stateMachine;
   }
 

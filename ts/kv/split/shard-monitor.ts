@@ -13,7 +13,7 @@ import {
 } from '../../proto/splitting.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import type { SizeSplitCheck } from './by-size.js';
 import type { LoadMeter } from './load-meter.js';
@@ -40,7 +40,7 @@ interface ShardSplitMonitorDeps {
  */
 export class ShardSplitMonitor {
   readonly #deps: ShardSplitMonitorDeps;
-  readonly #shard: Shard;
+  readonly #shard: LocalShard;
   readonly #range: KeyRange<string>;
   readonly #term: number;
   readonly #limits: SplitLimits;
@@ -55,7 +55,7 @@ export class ShardSplitMonitor {
   #lastSizeAttemptAt: number | null = null;
   #sizeRetryCount = 0;
 
-  constructor(deps: ShardSplitMonitorDeps, shard: Shard, { start, end }: GroupRange) {
+  constructor(deps: ShardSplitMonitorDeps, shard: LocalShard, { start, end }: GroupRange) {
     const { replica, meter } = shard;
     this.#deps = deps;
     this.#shard = shard;

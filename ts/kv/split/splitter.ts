@@ -11,8 +11,8 @@ import type { Clock } from '../../base/clock.js';
 import type { Logger } from '../../base/logger.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import type { BlockedSplit } from '../../proto/splitting.js';
-import type { GroupRange, StateMachine } from '../../storage/index.js';
-import type { Shard } from '../shard.js';
+import type { GroupRange, KvStateMachine } from '../../storage/index.js';
+import type { LocalShard } from '../shard.js';
 import type { ShardSplitMonitor } from './shard-monitor.js';
 
 /**
@@ -24,28 +24,28 @@ const CHECKS_PER_TICK_MAX = 16;
 const BLOCKED_SPLITS_LISTED_MAX = 32;
 
 interface AutoSplitterDeps {
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly limits: NodeLimits;
-  readonly createMonitor: (shard: Shard, range: GroupRange) => ShardSplitMonitor;
+  readonly createMonitor: (shard: LocalShard, range: GroupRange) => ShardSplitMonitor;
 }
 
 /** Checks the shards that this node leads, round-robin. */
 export class AutoSplitter {
   readonly #deps: AutoSplitterDeps;
-  readonly #shards: ReadonlyMap<number, Shard>;
-  readonly #monitors = new WeakMap<Shard, ShardSplitMonitor>();
+  readonly #shards: ReadonlyMap<number, LocalShard>;
+  readonly #monitors = new WeakMap<LocalShard, ShardSplitMonitor>();
   /**
    * The shards that wait for a scan of their keys, because they may exceed the size limit. Many can become due at once,
    * so they are scanned one at a time. The first one is being scanned.
    */
   readonly #sizeScanQueue = new Set<ShardSplitMonitor>();
   /** The remainder of the current pass over the shards. */
-  #uncheckedShards: Shard[] = [];
+  #uncheckedShards: LocalShard[] = [];
   #passStartedAt: number;
 
-  constructor(deps: AutoSplitterDeps, shards: ReadonlyMap<number, Shard>) {
+  constructor(deps: AutoSplitterDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
     this.#shards = shards;
     this.#passStartedAt = deps.clock.now();
@@ -69,7 +69,7 @@ export class AutoSplitter {
     for (const shard of this.#uncheckedShards.splice(-CHECKS_PER_TICK_MAX)) this.#checkShard(shard, now);
   }
 
-  #checkShard(shard: Shard, now: number): void {
+  #checkShard(shard: LocalShard, now: number): void {
     const range = this.#deps.stateMachine.keyRange(shard.replica.groupId);
     // A `system` range holds cluster metadata instead of client keys, and is never split.
     if (range === null || range.system) return;

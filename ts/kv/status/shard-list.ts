@@ -4,7 +4,7 @@ import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ShardStatus } from '../../proto/status.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 
 /** Limits the shard list, so that the node's status response fits in one message. */
 const LIST_BYTES_MAX = 2 * MiB;
@@ -57,7 +57,7 @@ const APPLY_LAG_MAX = 100;
  * Counts the shards that this node holds, leads, and is behind in. The meta group (group 1) counts as a held shard only
  * until the first split. After that its key range is marked `system`: it holds only cluster metadata.
  */
-export function countLocalShards(cluster: ClusterView, stateMachine: StateMachine): LocalShardCounts {
+export function countLocalShards(cluster: ClusterView, stateMachine: KvStateMachine): LocalShardCounts {
   if (cluster.isStopped) return { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };
   const held = cluster.replicas.filter(
     ({ groupId, appliedIndex }) =>

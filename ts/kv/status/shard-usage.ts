@@ -7,7 +7,7 @@ import type { Logger } from '../../base/logger.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ShardUsage } from '../../proto/vitals.js';
 import type { MeasuredSpan } from '../measure-span.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 
 /** Counting pauses this long after the last report. */
 const IDLE_AFTER_MS = 3_000;
@@ -40,7 +40,7 @@ interface Pass {
 
 /** The count of one key range. A split starts a new one. */
 interface KeyCount {
-  readonly shard: Shard;
+  readonly shard: LocalShard;
   readonly start: string;
   readonly end: string;
   running?: Pass | undefined;
@@ -49,7 +49,7 @@ interface KeyCount {
 }
 
 interface ShardUsageDeps {
-  readonly shards: ReadonlyMap<number, Shard>;
+  readonly shards: ReadonlyMap<number, LocalShard>;
   readonly shardMap: ShardMapView;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -58,7 +58,7 @@ interface ShardUsageDeps {
 
 export class ShardUsageMonitor {
   readonly #deps: ShardUsageDeps;
-  readonly #counts = new WeakMap<Shard, KeyCount>();
+  readonly #counts = new WeakMap<LocalShard, KeyCount>();
   /** The counts that are due. They take turns, one span each, so that a large shard does not delay the small ones. */
   readonly #queue = new Set<KeyCount>();
   #isCounting = false;
@@ -88,7 +88,7 @@ export class ShardUsageMonitor {
   }
 
   /** Returns undefined unless this node leads the shard and the shard holds client keys. */
-  #countOf(shard: Shard): KeyCount | undefined {
+  #countOf(shard: LocalShard): KeyCount | undefined {
     const { groupId, isEstablishedLeader, isStopped } = shard.replica;
     const range = this.#deps.shardMap.find(groupId);
     if (isStopped || !isEstablishedLeader || range === undefined || range.system) return undefined;

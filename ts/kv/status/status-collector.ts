@@ -7,7 +7,7 @@ import { encodeFrame, FRAME, frameBody, META_GROUP } from '../../proto/frame.js'
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { TlsContext } from '../../tls/tls.js';
 import type { Network } from '../../transport/network.js';
@@ -16,7 +16,13 @@ import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest } from '../pending-request.js';
 import { countLocalShards, listShards } from './shard-list.js';
 import type { ShardUsageMonitor } from './shard-usage.js';
-import { type ClusterStatus, type NodeStatus, type PeerStatus, roleOf, unreachableNodeStatus } from './status.js';
+import {
+  type FullClusterStatus,
+  type FullNodeStatus,
+  type PeerStatus,
+  roleOf,
+  unreachableNodeStatus,
+} from './status.js';
 import type { VitalSigns } from './vital-signs.js';
 
 const STATUS_TIMEOUT_MS = 1_000;
@@ -26,7 +32,7 @@ const WITH_USAGE = 1;
 
 interface StatusCollectorDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly network: Network;
   readonly clock: Clock;
   readonly client: InternalClient;
@@ -35,7 +41,7 @@ interface StatusCollectorDeps {
   readonly usage: ShardUsageMonitor;
   readonly hasAuth: boolean;
   readonly backupStatus: () => BackupStatus | undefined;
-  readonly shardProblems: () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
+  readonly shardProblems: () => Pick<FullNodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 }
 
 /**
@@ -47,7 +53,10 @@ export class StatusCollector {
   readonly #extraFields: { http?: () => object; redis?: () => object } = {};
   readonly #deps: StatusCollectorDeps;
   /** The rounds in flight, by whether they include `shardUsage`. */
-  readonly #collections = new Map<boolean, { readonly deadline: number; readonly result: Promise<ClusterStatus> }>();
+  readonly #collections = new Map<
+    boolean,
+    { readonly deadline: number; readonly result: Promise<FullClusterStatus> }
+  >();
 
   constructor(deps: StatusCollectorDeps) {
     this.#deps = deps;
@@ -65,7 +74,7 @@ export class StatusCollector {
     else void this.clusterStatus(pending.peerTimeoutMs(this.#deps.clock.now())).then(respond);
   }
 
-  localStatus(): NodeStatus {
+  localStatus(): FullNodeStatus {
     const { cluster, stateMachine } = this.#deps;
     // The storage engine of a stopped node can no longer be queried.
     const { nodeId, statusNote, isStopped } = cluster;
@@ -113,7 +122,7 @@ export class StatusCollector {
    * Returns the local status as it appears in the cluster status. It adds health measurements (`vitals`), the shards
    * that cannot be split, and the cross-shard transactions that are stuck.
    */
-  detailedStatus(withUsage: boolean): NodeStatus {
+  detailedStatus(withUsage: boolean): FullNodeStatus {
     const { isStopped } = this.#deps.cluster;
     const vitals = isStopped ? undefined : this.#deps.vitals?.read();
     const { blockedSplits = [], blockedTransactions = [] } = isStopped ? {} : this.#deps.shardProblems();
@@ -127,7 +136,7 @@ export class StatusCollector {
     };
   }
 
-  #backupFields(): Pick<NodeStatus, 'backup' | 'backupTargetProblem'> {
+  #backupFields(): Pick<FullNodeStatus, 'backup' | 'backupTargetProblem'> {
     const backup = this.#deps.backupStatus();
     if (backup !== undefined && this.#deps.cluster.metaReplica.role === 'leader') return { backup };
     return backup?.problem === undefined ? {} : { backupTargetProblem: backup.problem };
@@ -137,7 +146,7 @@ export class StatusCollector {
    * Returns the cluster status. Concurrent callers share one round of requests to the peers, unless that round's
    * deadline is later than the new caller's, or only one of them includes `shardUsage`.
    */
-  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<ClusterStatus> {
+  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<FullClusterStatus> {
     const deadline = this.#deps.clock.now() + timeoutMs;
     const inFlight = this.#collections.get(withUsage);
     if (inFlight !== undefined && inFlight.deadline <= deadline) return inFlight.result;
@@ -150,14 +159,14 @@ export class StatusCollector {
   }
 
   /** Returns the status of every node, sorted by node id. */
-  async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<NodeStatus[]> {
+  async nodeStatuses(timeoutMs = STATUS_TIMEOUT_MS, withUsage = false): Promise<FullNodeStatus[]> {
     const { cluster } = this.#deps;
     const others = cluster.membership.ids.filter((id) => id !== cluster.nodeId);
     const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs, withUsage)));
     return [this.detailedStatus(withUsage), ...replies].sort((a, b) => a.id - b.id);
   }
 
-  async #collectClusterStatus(timeoutMs: number, withUsage: boolean): Promise<ClusterStatus> {
+  async #collectClusterStatus(timeoutMs: number, withUsage: boolean): Promise<FullClusterStatus> {
     const { cluster } = this.#deps;
     const nodes = await this.nodeStatuses(timeoutMs, withUsage);
     const { leader } = cluster.metaReplica;
@@ -217,7 +226,7 @@ export class StatusCollector {
    * between the request and the response. Only the amount by which its reading lies outside that interval counts as
    * skew, so network delay causes no false alarm.
    */
-  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<NodeStatus> {
+  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
     const { vitals } = this.#deps;
     // The local `vitals.timeMs` is a getter that reads the wall clock on each access.
     const sentAtMs = vitals?.timeMs ?? 0;
@@ -227,14 +236,14 @@ export class StatusCollector {
     return { ...status, clockAheadMs: peerTimeMs - Math.min(Math.max(peerTimeMs, sentAtMs), vitals.timeMs) };
   }
 
-  #fetchStatus(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<NodeStatus> {
+  #fetchStatus(id: ReplicaId, timeoutMs: number, withUsage: boolean): Promise<FullNodeStatus> {
     const { cluster, network } = this.#deps;
     const unreachableStatus = unreachableNodeStatus(id, cluster.clientAddressOf(id), cluster.membership.addressOf(id));
     // The status shows what this node reaches directly, so the request must not go through a relay.
     if (!network.connected(id)) return Promise.resolve(unreachableStatus);
     const request = withUsage ? Uint8Array.of(WITH_USAGE) : EMPTY_BYTES;
     const frame = encodeFrame(FRAME.status, META_GROUP, /* requestId */ 0, /* deadlineMs */ 0, request);
-    const decode = (body: Uint8Array): NodeStatus => JSON.parse(decodeStatusReply(body)) ?? unreachableStatus;
+    const decode = (body: Uint8Array): FullNodeStatus => JSON.parse(decodeStatusReply(body)) ?? unreachableStatus;
     return this.#deps.client
       .requestFromPeer(id, frame, FRAME.statusReply, decode, timeoutMs)
       .catch(() => unreachableStatus);

@@ -27,7 +27,7 @@ type AlwaysReported =
  * The status of one node. Its role, term, leader, indexes and revision are those of the meta group, the Raft group to
  * which all nodes belong. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
  */
-export type NodeStatus = wire.NodeStatus &
+export type FullNodeStatus = wire.NodeStatus &
   Required<Pick<wire.NodeStatus, AlwaysReported>> & {
     /** The node's address for connections from other nodes. */
     readonly peerAddress: string;
@@ -42,9 +42,9 @@ export type NodeStatus = wire.NodeStatus &
   };
 
 /** `clusterId` is empty until the cluster has been bootstrapped. */
-export interface ClusterStatus extends wire.ClusterStatus {
+export interface FullClusterStatus extends wire.ClusterStatus {
   readonly featureLevel: number;
-  readonly nodes: readonly NodeStatus[];
+  readonly nodes: readonly FullNodeStatus[];
 }
 
 /** Returns this node's Raft role in the meta group, or why it does not take part, for example 'removed'. */
@@ -54,7 +54,7 @@ export function roleOf(cluster: ClusterView): wire.NodeRole {
   return membershipState === 'member' ? cluster.metaReplica.role : membershipState;
 }
 
-export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {
+export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): FullNodeStatus {
   const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
   const sizes = { logBytes: 0, storeBytes: 0, snapshotBytes: 0, snapshotIndex: 0, installing: false, diskFull: false };
   const shards = { shardReplicas: 0, shardsLed: 0, shardsBehind: 0 };

@@ -25,7 +25,7 @@ import {
 import { type LockPriority, type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
-import type { WritePipeline } from '../write-pipeline.js';
+import type { LeaderWritePipeline } from '../write-pipeline.js';
 import { type LockPlan, planRangeLocks } from './lock-plan.js';
 import {
   type AttemptEffect,
@@ -87,7 +87,7 @@ interface RunningAttempt extends LockPlan {
 
 interface CoordinatorDeps {
   readonly replica: ReplicaHandle;
-  readonly writes: WritePipeline;
+  readonly writes: LeaderWritePipeline;
   readonly lockQueue: LockQueue;
   readonly steps: StepSender;
   readonly clock: Clock;
@@ -120,7 +120,7 @@ export class Coordinator implements ResponseInterceptor {
     return this.#queue.length + this.#attempts.size + this.#resolvingCount + this.#resolvedLocks.size === 0;
   }
 
-  /** Queues a cross-shard batch that `WritePipeline.admit` has accepted. `frame` is valid only during the call. */
+  /** Queues a cross-shard batch that `LeaderWritePipeline.admit` accepted. `frame` is valid only during the call. */
   enqueue(frame: Uint8Array, pending: PendingRequest): void {
     const { session } = decodeBatchSummary(frameBody(frame));
     pending.timeoutReason = 'the transaction timed out while locking keys in other shards';

@@ -17,7 +17,7 @@ import {
 import { readResponse } from '../internal-client.js';
 import { type LockQueue, LockRequest } from '../locks/lock-queue.js';
 import type { PendingRequest, ResponseAction, ResponseInterceptor } from '../pending-request.js';
-import type { WritePipeline } from '../write-pipeline.js';
+import type { LeaderWritePipeline } from '../write-pipeline.js';
 import { readKeySetChunk } from './protocol.js';
 import { canPropose, encodeStep, QUEUE_MOVING, readStepResult, type StepSender } from './steps.js';
 
@@ -36,7 +36,7 @@ type AwaitedStep =
 
 export class Participant implements ResponseInterceptor {
   readonly #replica: ReplicaHandle;
-  readonly #writes: WritePipeline;
+  readonly #writes: LeaderWritePipeline;
   readonly #lockQueue: LockQueue;
   readonly #steps: StepSender;
   readonly #clock: Clock;
@@ -50,7 +50,13 @@ export class Participant implements ResponseInterceptor {
   /** An index at or after the log entry of the most recent prepare step. */
   #lastPrepareIndex = 0;
 
-  constructor(replica: ReplicaHandle, writes: WritePipeline, lockQueue: LockQueue, steps: StepSender, clock: Clock) {
+  constructor(
+    replica: ReplicaHandle,
+    writes: LeaderWritePipeline,
+    lockQueue: LockQueue,
+    steps: StepSender,
+    clock: Clock,
+  ) {
     this.#replica = replica;
     this.#writes = writes;
     this.#lockQueue = lockQueue;

@@ -9,7 +9,7 @@ import { COMMAND, encodeSingleCommand, stampRequest } from '../../proto/command-
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import type { InternalClient, InternalResponse } from '../internal-client.js';
-import type { WritePipeline } from '../write-pipeline.js';
+import type { LeaderWritePipeline } from '../write-pipeline.js';
 import { advanceResolution, type Resolution, type StepResult, type TxnLock } from './protocol.js';
 
 /** The fields of the step's command. `kind` is a value of `COMMAND`, and determines the meaning of the others. */
@@ -71,7 +71,7 @@ export class StepSender {
   }
 
   /** Appends a step to a local replica's log, after all earlier proposals. It is never forwarded to another leader. */
-  propose(writes: WritePipeline, group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
+  propose(writes: LeaderWritePipeline, group: number, step: TxnStep, onResult?: (result: StepResult) => void): void {
     const pending = this.#client.createLocalWrite(group, (response) => onResult?.(readStepResult(response)));
     pending.isTxnStep = true;
     writes.propose(encodeStep(group, step), pending);

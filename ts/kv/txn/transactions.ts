@@ -14,12 +14,12 @@ import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { malformed } from '../../proto/table-reader.js';
 import { DECIDE_FLAG_WOUND } from '../../proto/txn.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { BlockedRequests } from '../locks/blocked-requests.js';
 import type { LockQueue } from '../locks/lock-queue.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import type { Router } from '../routing/router.js';
-import type { WritePipeline } from '../write-pipeline.js';
+import type { LeaderWritePipeline } from '../write-pipeline.js';
 import { Coordinator } from './coordinator.js';
 import { Participant, rejectLockConflict } from './participant.js';
 import { RESOLUTION_START, type TxnLock } from './protocol.js';
@@ -37,8 +37,8 @@ const STUCK_AGE_MS = 2_000;
 
 interface TransactionsDeps {
   readonly replica: ReplicaHandle;
-  readonly writes: WritePipeline;
-  readonly stateMachine: StateMachine;
+  readonly writes: LeaderWritePipeline;
+  readonly stateMachine: KvStateMachine;
   readonly steps: StepSender;
   readonly lockQueue: LockQueue;
   readonly blockedRequests: BlockedRequests;

@@ -10,14 +10,14 @@ import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../
 import { COMMAND, encodeSingleCommand, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
 import type { PendingRequest, RequestBudget } from '../pending-request.js';
 import { checkLocalReadsAllowed } from '../reads/local-reads.js';
 import type { ReadExecutor } from '../reads/read-executor.js';
 import { ReadRound } from '../reads/read-round.js';
-import { type Watcher, WatcherSet } from './watchers.js';
+import { type WaitingWatch, WatcherSet } from './watchers.js';
 
 /**
  * A group records its changes only while it is being watched. This is how often the feed proposes the `retainChanges`
@@ -60,7 +60,7 @@ interface ChangeFeedDeps {
   readonly turns: TurnRequests;
   readonly tags: RequestTags;
   readonly bufferPool: BufferPool;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly network: Network;
   readonly clock: Clock;
   readonly limits: NodeLimits;
@@ -286,13 +286,13 @@ export class ChangeFeed {
     }
   }
 
-  #endWait(watcher: Watcher): void {
+  #endWait(watcher: WaitingWatch): void {
     const { pending, cohort } = watcher;
     this.#watchers.delete(watcher);
     pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
   }
 
-  #fail(watchers: readonly Watcher[], error: EraftError): void {
+  #fail(watchers: readonly WaitingWatch[], error: EraftError): void {
     for (const watcher of watchers) {
       this.#watchers.delete(watcher);
       watcher.pending.reject(error);

@@ -6,7 +6,7 @@ import { PrefixFilter } from './prefix-filter.js';
 import { type IndexedRange, RangeIndex } from './range-index.js';
 
 /** A watch request that waits for a change in its key range. */
-export interface Watcher extends IndexedRange {
+export interface WaitingWatch extends IndexedRange {
   readonly request: ChangeRequest;
   readonly pending: PendingRequest;
   cohort: Cohort;
@@ -17,7 +17,7 @@ export interface Watcher extends IndexedRange {
  */
 interface Cohort {
   position: number;
-  readonly members: Set<Watcher>;
+  readonly members: Set<WaitingWatch>;
 }
 
 /**
@@ -34,7 +34,7 @@ interface Cohort {
 export class WatcherSet {
   /** Keyed by position. */
   readonly #cohorts = new KeyedMap<number, Cohort>();
-  readonly #index = new RangeIndex<Watcher>();
+  readonly #index = new RangeIndex<WaitingWatch>();
   /** A fast check that rules out most unwatched keys before `#index` is searched. */
   readonly #prefixFilter = new PrefixFilter();
   #lastId = 0;
@@ -43,7 +43,7 @@ export class WatcherSet {
     return this.#cohorts.size === 0;
   }
 
-  get all(): Watcher[] {
+  get all(): WaitingWatch[] {
     return [...this.#cohorts].flatMap(([, { members }]) => [...members]);
   }
 
@@ -52,11 +52,11 @@ export class WatcherSet {
     return this.#cohorts.keys();
   }
 
-  atPosition(position: number): Watcher[] {
+  atPosition(position: number): WaitingWatch[] {
     return [...(this.#cohorts.get(position)?.members ?? [])];
   }
 
-  add(request: ChangeRequest, pending: PendingRequest): Watcher {
+  add(request: ChangeRequest, pending: PendingRequest): WaitingWatch {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
     const watcher = { ...toLatin1Range(request), id: ++this.#lastId, request, pending, cohort };
@@ -67,7 +67,7 @@ export class WatcherSet {
     return watcher;
   }
 
-  delete(watcher: Watcher): void {
+  delete(watcher: WaitingWatch): void {
     const { cohort } = watcher;
     if (!cohort.members.delete(watcher)) return;
     this.#index.delete(watcher);
@@ -86,11 +86,15 @@ export class WatcherSet {
    * @param onChange - Called for each watcher that matches the change at `position`, after the watcher has been
    *   removed. Must not add watchers.
    */
-  advanceThrough(body: Buffer, start: number, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
+  advanceThrough(
+    body: Buffer,
+    start: number,
+    onChange: (watcher: WaitingWatch, position: number) => void,
+  ): ChangeReader {
     const page = new ChangeReader(body);
     // The advancing cohort. It absorbs each cohort that it passes, and receives its position at the end.
     let cohort = this.#mergeCohortAt({ position: 0, members: new Set() }, start);
-    const matches: Watcher[] = [];
+    const matches: WaitingWatch[] = [];
     while (page.next()) {
       const { kind, position } = page;
       cohort = this.#mergeCohortAt(cohort, position);
@@ -132,6 +136,6 @@ export class WatcherSet {
 }
 
 /** A split of the shard concerns every watcher. Other changes must be in the request's bit mask of kinds. */
-function matchesKind({ request }: Watcher, kind: number): boolean {
+function matchesKind({ request }: WaitingWatch, kind: number): boolean {
   return kind === CHANGE.split || (request.kinds & (1 << kind)) !== 0;
 }

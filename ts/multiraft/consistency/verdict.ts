@@ -1,14 +1,14 @@
 // Decides from the digests of a group's members which of them have diverged. A *marked* member is one that the group's
 // verdict lists as diverged.
 import type { ShardCheck, Verdict } from '../../proto/consistency.js';
-import type { Configuration } from '../../raft/configuration.js';
+import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
 export interface Comparison {
   /** The digest of each member, or undefined for a member that could not be compared. */
   readonly digests: ReadonlyMap<ReplicaId, string | undefined>;
   /** Decides which sets of members are a quorum. Learners are compared, but never count towards one. */
-  readonly conf: Pick<Configuration, 'voteResult'>;
+  readonly conf: Pick<RaftConfiguration, 'voteResult'>;
   /** The wall-clock time at which the comparison started. */
   readonly startedAtMs: number;
 }

@@ -1,4 +1,4 @@
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
 import type { NodeLimits } from '../options.js';
 
@@ -29,7 +29,7 @@ const DELAY_FACTOR_MAX = 4;
  * core enforces that: `target` never exceeds the `applyUpTo` of its latest `Ready`.
  */
 export class Applier {
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
   readonly #groupId: number;
   readonly #limits: NodeLimits;
   /** Requests another processing pass of the replica, which calls `run`. */
@@ -56,7 +56,7 @@ export class Applier {
   };
 
   constructor(
-    stateMachine: StateMachine,
+    stateMachine: KvStateMachine,
     groupId: number,
     applied: number,
     limits: NodeLimits,

@@ -1,6 +1,6 @@
 import type { Logger } from '../../base/logger.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { LogStore, StateMachine, StorageProgress } from '../../storage/index.js';
+import type { KvStateMachine, LogStore, StorageProgress } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
 import type { Applier } from './applier.js';
 import { compactionIndex, exceedsLogLimits, type LogUsage } from './retention.js';
@@ -25,7 +25,7 @@ export interface LogCompactorOptions {
   readonly raft: RaftNode;
   readonly applier: Applier;
   readonly log: LogStore;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly logger: Logger;
   readonly limits: NodeLimits;
   /** The combined log size of all replicas on this node, to which the log limits apply. */

@@ -7,7 +7,7 @@ import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js
 import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { Entry, Message, ReplicaId } from '../../raft/messages.js';
+import type { LogEntry, Message, ReplicaId } from '../../raft/messages.js';
 import type { PersistMarker, Ready } from '../../raft/ready.js';
 import {
   type GroupRecovery,
@@ -113,7 +113,12 @@ export class LogTail {
    * the WAL write. The record is at `[start, end)` of the buffer `slab`, and becomes the end of the log. `kind` is one
    * of `RECORD_KINDS`.
    */
-  seal(entry: Entry, kind: number, { slab, start, end, commandCount }: PendingRecord, time = this.advanceTime()): void {
+  seal(
+    entry: LogEntry,
+    kind: number,
+    { slab, start, end, commandCount }: PendingRecord,
+    time = this.advanceTime(),
+  ): void {
     const { index, term } = entry;
     const skipped = Math.min(Math.max(0, this.#revisionToExceed + 1 - this.#end.nextRevision), REVISIONS_SKIPPED_MAX);
     const firstRevision = this.#end.nextRevision + skipped;
@@ -187,7 +192,7 @@ export class LogTail {
   }
 
   /** Returns the record that was received or created for `entry` in this turn. */
-  #find(entry: Entry): StagedRecord {
+  #find(entry: LogEntry): StagedRecord {
     const staged = this.#stagingArea.find(entry);
     if (staged === undefined) throw new Error(`no record is staged for entry ${entry.index} of term ${entry.term}`);
     return staged;
@@ -245,7 +250,7 @@ export class LogClock {
 
 /** The location of one entry's record, and the header fields that the Raft core does not track. */
 export interface StagedRecord {
-  readonly entry: Entry;
+  readonly entry: LogEntry;
   readonly slab: Slab;
   readonly start: number;
   readonly end: number;
@@ -280,7 +285,7 @@ export class StagingArea {
     this.#byIndex.set(index, staged);
   }
 
-  find(entry: Entry): StagedRecord | undefined {
+  find(entry: LogEntry): StagedRecord | undefined {
     let staged = this.#byIndex.get(entry.index);
     while (staged !== undefined && staged.entry.term !== entry.term) staged = staged.nextAtSameIndex;
     return staged;
@@ -404,7 +409,7 @@ export class InboundAppends {
       const record = this.#validateRecord(i, group, message.term, prevLowerBound, prevUpperBound);
       const { kind, bytes, time, nextRevision } = record;
       const { index, term } = record;
-      const entry: Entry =
+      const entry: LogEntry =
         kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
       entries.push(entry);
       const end = position + bytes;
@@ -466,7 +471,7 @@ export class InboundAppends {
   }
 
   /** Decodes a configuration on receipt, because an invalid one that got committed would fail every replica. */
-  #decodeConfEntry(index: number, term: number, start: number, bytes: number): Entry {
+  #decodeConfEntry(index: number, term: number, start: number, bytes: number): LogEntry {
     const payload = this.#slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
     const conf = decodeGroupConf(payload);
     const versionError = checkBuildNotTooOld(conf.level, this.#build);

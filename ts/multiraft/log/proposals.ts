@@ -3,7 +3,7 @@ import { encodeGroupConf } from '../../proto/group-conf.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import { encodeSplit } from '../../proto/split-record.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
-import type { Entry } from '../../raft/messages.js';
+import type { LogEntry } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
 import type { ConfEntries } from '../membership/conf-entries.js';
@@ -169,7 +169,7 @@ interface ProposerOptions {
  */
 export class Proposer {
   readonly #options: ProposerOptions;
-  #noopEntry: Entry = { index: 0, term: 0, bytes: 0 };
+  #noopEntry: LogEntry = { index: 0, term: 0, bytes: 0 };
   /** The upper bound of the Unix time in this leader's last no-op entry, minus that entry's log time. */
   #unixTimeOffset = Number.POSITIVE_INFINITY;
 
@@ -178,12 +178,12 @@ export class Proposer {
   }
 
   /** The no-op entry with which this replica last started a term as leader. */
-  get noopEntry(): Entry {
+  get noopEntry(): LogEntry {
     return this.#noopEntry;
   }
 
   /** Builds the record of the no-op entry with which this replica's leadership starts. */
-  onBecomeLeader(noopEntry: Entry): void {
+  onBecomeLeader(noopEntry: LogEntry): void {
     this.#noopEntry = noopEntry;
     this.#options.confEntries.onBecomeLeader(noopEntry.index);
     this.#skipRevisionsAfterRestore(noopEntry);
@@ -223,7 +223,7 @@ export class Proposer {
    * Builds a no-op record with the Unix time of a quorum, from which the state machine computes downtime
    * (native/core/src/store/expiry/clock.rs).
    */
-  #sealNoop(entry: Entry): void {
+  #sealNoop(entry: LogEntry): void {
     const { raft, proposals, wallClocks, logTail, membership } = this.#options;
     // In this order, the bounds hold for the record's log time even if the process is paused between the lines.
     const earliest = wallClocks.earliest(raft.conf);
@@ -242,7 +242,7 @@ export class Proposer {
    * restored from one backup do not use the same ones. The restore itself cannot do this, because it runs separately
    * for each node and must give all of them the same state.
    */
-  #skipRevisionsAfterRestore(noopEntry: Entry): void {
+  #skipRevisionsAfterRestore(noopEntry: LogEntry): void {
     const { applier, logTail, membership } = this.#options;
     const lastRevision = logTail.end.nextRevision - 1;
     const { clusterId, clusterIdCandidate } = membership;

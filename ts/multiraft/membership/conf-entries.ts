@@ -8,7 +8,7 @@ import {
   isJoint,
   withRoles,
 } from '../../proto/group-conf.js';
-import type { Configuration } from '../../raft/configuration.js';
+import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { GroupRecovery } from '../../storage/index.js';
@@ -46,7 +46,7 @@ export interface ConfEntriesOptions {
  * A configuration entry to propose, in two forms: `configuration` for the Raft core, and `payload` encoded for the log.
  */
 interface ConfProposal {
-  readonly configuration: Configuration;
+  readonly configuration: RaftConfiguration;
   readonly payload: Uint8Array;
 }
 
@@ -215,7 +215,7 @@ export class ConfEntries {
  * are leaving stay listed while the configuration is joint. `parent`, the group from which this one was split off, is
  * cleared because only the first configuration after a split names it.
  */
-function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
+function buildProposal(current: GroupConf, wanted: GroupConf, configuration: RaftConfiguration): ConfProposal {
   const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };
   return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };
 }

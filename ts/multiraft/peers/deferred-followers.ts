@@ -2,7 +2,7 @@
 // needed for the last quorum, and receives its entries late and in batches.
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { SharedDeferral } from '../../raft/config.js';
-import type { Configuration } from '../../raft/configuration.js';
+import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { CoalescingTimer } from '../coalescing-timer.js';
@@ -21,7 +21,7 @@ const PLACEMENTS_MAX = 4_096;
 export class SharedDeferrals {
   readonly #byPlacement = new Map<string, SharedDeferral>();
 
-  readonly get = (follower: ReplicaId, { voters, outgoing }: Configuration): SharedDeferral => {
+  readonly get = (follower: ReplicaId, { voters, outgoing }: RaftConfiguration): SharedDeferral => {
     const key = [[follower], voters, outgoing].map((ids) => ids.map(nodeOf).sort((a, b) => a - b)).join('/');
     const deferral = this.#byPlacement.get(key) ?? { deferEntries: false };
     if (this.#byPlacement.size >= PLACEMENTS_MAX) this.#byPlacement.clear();

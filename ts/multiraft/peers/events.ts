@@ -8,7 +8,7 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import { malformed } from '../../proto/table-reader.js';
-import type { JoinRequest, NetworkHandler } from '../../transport/network.js';
+import type { JoinConnection, NetworkHandler } from '../../transport/network.js';
 import type { PeerError, Refusal } from '../../transport/peer-error.js';
 import type { ConsistencyChecker } from '../consistency/checker.js';
 import type { MultiRaftService } from '../dependencies.js';
@@ -135,7 +135,7 @@ export class PeerEvents implements NetworkHandler {
     this.#options.admission.onListenStatus(problem);
   }
 
-  onJoinRequest(frame: Uint8Array, request: JoinRequest): void {
+  onJoinRequest(frame: Uint8Array, request: JoinConnection): void {
     this.#options.service.onJoinRequest(frame, request);
     this.#options.scheduler.requestTurn();
   }

@@ -3,7 +3,7 @@ import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { Configuration } from '../../raft/configuration.js';
+import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { Network } from '../../transport/network.js';
 import type { ControlMessageSender } from './control-messages.js';
 
@@ -76,13 +76,13 @@ export class WallClocks {
   }
 
   /** Returns a lower bound of the Unix time, which a quorum's clocks have reached, or zero if unknown. */
-  earliest(conf: Configuration): number {
+  earliest(conf: RaftConfiguration): number {
     const now = this.#instant();
     return conf.quorumValue((replicaId) => this.#boundsOf(nodeOf(replicaId), now).earliest);
   }
 
   /** Returns an upper bound of the Unix time, which a quorum's clocks have not passed, or infinity if unknown. */
-  latest(conf: Configuration): number {
+  latest(conf: RaftConfiguration): number {
     const now = this.#instant();
     return -conf.quorumValue((replicaId) => -this.#boundsOf(nodeOf(replicaId), now).latest);
   }

@@ -5,7 +5,7 @@ import type { ShardDescriptor } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 
@@ -17,7 +17,7 @@ const DIGEST_INTERVAL_MS = 1_000;
 export interface DescriptorBroadcastOptions {
   readonly nodeId: number;
   readonly shardMap: ShardMapCache;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
   /** Returns the local replica of a group, if there is one. */

@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { PlacementChange } from '../membership/changes.js';
 import type { Replica } from '../replica.js';
 import { replicaOnNode } from './shard-members.js';
@@ -16,14 +16,14 @@ export class PlacementCommandHandler {
   /** The newest change per key. The key is `group` for moving replicas, and `group/replica` for removing one. */
   readonly #latestRequests = new Map<string, PlacementChange>();
   readonly #groupExists: (groupId: number) => boolean;
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
 
   /**
    */
   constructor(
     findReplica: (groupId: number) => Replica | undefined,
     groupExists: (groupId: number) => boolean,
-    stateMachine: StateMachine,
+    stateMachine: KvStateMachine,
   ) {
     this.#stateMachine = stateMachine;
     this.#groupExists = groupExists;

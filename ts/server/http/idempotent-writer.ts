@@ -31,7 +31,7 @@ import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import type { ShardMap } from '../../proto/shard-map.js';
 import type { ServerLimits } from '../limits.js';
-import type { FrameHandler } from '../node-interface.js';
+import type { NodeFrameHandler } from '../node-interface.js';
 import { badRequest } from './parse.js';
 import { HttpProblem } from './problem.js';
 import type { FailedCondition, HttpWrite, HttpWriteResult } from './writes.js';
@@ -61,7 +61,7 @@ export interface IdempotentRequest {
   readonly endpoint: string;
 }
 
-type ShardedService = FrameHandler & { readonly shardMap: ShardMap };
+type ShardedService = NodeFrameHandler & { readonly shardMap: ShardMap };
 type TableLimits = Pick<ServerLimits, 'idempotencyRetentionMs' | 'idempotencyBytesMax'>;
 
 export class IdempotentWriter {

@@ -3,29 +3,29 @@
 import { LIMITS } from '../../base/limits.js';
 import { COLLECTION_TYPES } from '../../proto/collection-type.js';
 
-export type Schema = Readonly<Record<string, unknown>>;
-export type Fields = Readonly<Record<string, Schema>>;
+export type JsonSchema = Readonly<Record<string, unknown>>;
+export type Fields = Readonly<Record<string, JsonSchema>>;
 
 export const STRING = { type: 'string' };
 export const BOOLEAN = { type: 'boolean' };
 const NUMBER = { type: 'number' };
 
-export const ref = (name: string): Schema => ({ $ref: `#/components/schemas/${name}` });
-export const list = (items: Schema): Schema => ({ type: 'array', items });
-export const anyOf = (...schemas: Schema[]): Schema => ({ anyOf: schemas });
-export const nullable = (schema: Schema): Schema => anyOf(schema, { type: 'null' });
-export const choice = (...values: string[]): Schema => ({ type: 'string', enum: values });
-export const described = (schema: Schema, description: string): Schema => ({ ...schema, description });
+export const ref = (name: string): JsonSchema => ({ $ref: `#/components/schemas/${name}` });
+export const list = (items: JsonSchema): JsonSchema => ({ type: 'array', items });
+export const anyOf = (...schemas: JsonSchema[]): JsonSchema => ({ anyOf: schemas });
+export const nullable = (schema: JsonSchema): JsonSchema => anyOf(schema, { type: 'null' });
+export const choice = (...values: string[]): JsonSchema => ({ type: 'string', enum: values });
+export const described = (schema: JsonSchema, description: string): JsonSchema => ({ ...schema, description });
 
-export function integer(minimum = 0, maximum = Number.MAX_SAFE_INTEGER): Schema {
+export function integer(minimum = 0, maximum = Number.MAX_SAFE_INTEGER): JsonSchema {
   return { type: 'integer', format: 'int64', minimum, maximum };
 }
 
-export function object(required: Fields, optional: Fields = {}): Schema {
+export function object(required: Fields, optional: Fields = {}): JsonSchema {
   return { type: 'object', required: Object.keys(required), properties: { ...required, ...optional } };
 }
 
-export function closedObject(required: Fields, optional: Fields = {}): Schema {
+export function closedObject(required: Fields, optional: Fields = {}): JsonSchema {
   return { ...object(required, optional), additionalProperties: false };
 }
 
@@ -42,7 +42,7 @@ export const KEEP_TTL = described(
 export const REMAINING_TTL = described(integer(), 'The remaining milliseconds. Absent if the key does not expire.');
 
 /** Returns the bounds of a range, each with the given schema. */
-export function bounds(schema: Schema): Fields {
+export function bounds(schema: JsonSchema): Fields {
   return {
     prefix: described(schema, 'Only keys that start with this prefix.'),
     gte: described(schema, 'Only keys greater than or equal to this one.'),
@@ -171,7 +171,7 @@ function clusterSchemas(): Fields {
   };
 }
 
-function problemSchema(): Schema {
+function problemSchema(): JsonSchema {
   const outcome = described(nullable(choice('not-applied', 'unknown')), '`unknown` if a write may have been applied.');
   return object(
     { code: STRING, message: STRING, retryable: BOOLEAN, outcome },

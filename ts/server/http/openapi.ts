@@ -20,6 +20,7 @@ import {
   described,
   type Fields,
   integer,
+  type JsonSchema,
   KEEP_TTL,
   list,
   namedSchemas,
@@ -27,7 +28,6 @@ import {
   object,
   REMAINING_TTL,
   ref,
-  type Schema,
   SIGNED_INTEGER,
   STRING,
   TTL,
@@ -38,7 +38,7 @@ import { type HttpResponse, jsonResponse } from './problem.js';
 import { PAGE_LIMIT } from './scan.js';
 
 /** Schemas by media type. */
-type Content = Readonly<Record<string, { readonly schema: Schema }>>;
+type Content = Readonly<Record<string, { readonly schema: JsonSchema }>>;
 
 /** A short form of an OpenAPI operation, which `operation` expands. */
 interface Endpoint {
@@ -80,7 +80,7 @@ const ERRORS = {
 };
 const COMMON_ERRORS = [400, 401, 403, 408, 413, 429, 500, 503, 504];
 
-const json = (schema: Schema): Content => ({ 'application/json': { schema } });
+const json = (schema: JsonSchema): Content => ({ 'application/json': { schema } });
 const text = (mediaType: string): Content => ({ [mediaType]: { schema: STRING } });
 const BINARY: Content = { 'application/octet-stream': { schema: { ...STRING, format: 'binary' } } };
 

@@ -4,7 +4,7 @@ import type { Users } from '../../client/admin/users.js';
 import type { KeyValueClient } from '../../client/key-value-client.js';
 import { LocalTransport } from '../../client/local-transport.js';
 import { type Rights, TOKEN_MS_MAX, validateRights } from '../../proto/users.js';
-import type { FrameHandler } from '../node-interface.js';
+import type { NodeFrameHandler } from '../node-interface.js';
 import { type Exchange, requestTimeoutMs } from './exchange.js';
 import { badRequest, Query } from './parse.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
@@ -37,7 +37,7 @@ export async function listUsers({ request, signal }: Exchange, users: Users): Pr
  */
 export async function changeUsers(
   exchange: Exchange,
-  service: FrameHandler,
+  service: NodeFrameHandler,
   openClient: (transport: LocalTransport) => KeyValueClient,
 ): Promise<HttpResponse> {
   const { caller } = exchange;

@@ -4,7 +4,7 @@ import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { REDIS_COMMANDS, type RedisCommandSpec, streamReadLayout } from '../../proto/redis-commands.js';
 import { BlockedClient, type Wait } from './blocked-client.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { argAt, type Commands, type RedisCommand } from './command.js';
 import { storedKey } from './databases.js';
 import { logCommand } from './log-command.js';
 import { lowerCaseArg, type Reply, throwRedisError, toByteString } from './replies.js';
@@ -75,7 +75,7 @@ async function resolveLastIds(session: Session, args: Buffer[]): Promise<void> {
   }
 }
 
-function blockingCommand(spec: RedisCommandSpec, waitOf: WaitOf, queues: WaitQueues, clock: Clock): Command {
+function blockingCommand(spec: RedisCommandSpec, waitOf: WaitOf, queues: WaitQueues, clock: Clock): RedisCommand {
   const command = logCommand(spec);
   const run = (session: Session, received: Args): Promise<Reply> => {
     const { database, caller } = session;

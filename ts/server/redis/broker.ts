@@ -11,10 +11,10 @@ import type { Caller } from '../../kv/auth/access-control.js';
 import { requiredReserveFor } from '../../kv/auth/quota.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { SMALLEST_KEY } from '../../proto/command-batch.js';
-import type { ChangeFeed } from './change-feed.js';
-import type { StatusSource } from './discovery.js';
+import type { RedisChangeFeed } from './change-feed.js';
 import { literalPrefix, matchesGlob } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
+import type { StatusSource } from './listeners.js';
 import { ClusterNumsub, NUMSUB_CHANNEL } from './numsub.js';
 import { bulk, push, type Reply, throwRedisError } from './replies.js';
 import type { RedisStats } from './stats.js';
@@ -76,8 +76,8 @@ export class Broker {
   readonly #timeSlicer: TimeSlicer;
   readonly #logger: Logger;
   /** A feed follows the change logs of all shards. It is reference-counted by `retain` and `release`. */
-  readonly #messageFeed: ChangeFeed;
-  readonly #keyChangeFeed: ChangeFeed;
+  readonly #messageFeed: RedisChangeFeed;
+  readonly #keyChangeFeed: RedisChangeFeed;
   readonly #subscribers = {
     channel: new KeyedMap<string, Subscribers>(),
     pattern: new KeyedMap<string, Subscribers>(),
@@ -235,7 +235,7 @@ export class Broker {
     });
   }
 
-  #feedsFor(kind: SubscriptionKind, name: string): ChangeFeed[] {
+  #feedsFor(kind: SubscriptionKind, name: string): RedisChangeFeed[] {
     if (SENTINEL_CHANNELS.test(name)) return [];
     return mayMatchKeyspaceEvents(kind, name) ? [this.#messageFeed, this.#keyChangeFeed] : [this.#messageFeed];
   }
@@ -267,7 +267,7 @@ export class Broker {
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */
-  #onFeedGap(feed: ChangeFeed, error: unknown): void {
+  #onFeedGap(feed: RedisChangeFeed, error: unknown): void {
     this.#logger.warn('Redis subscribers may have missed messages; closing their connections', { error });
     for (const kind of ['channel', 'pattern'] as const) {
       for (const [name, subscribers] of this.#subscribers[kind])

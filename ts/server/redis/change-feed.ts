@@ -28,7 +28,7 @@ export interface ChangeFeedConsumer {
  * writes more expensive, so a shard keeps its change log only while it is being watched. The feed is therefore
  * reference-counted, and runs only while it is retained.
  */
-export class ChangeFeed {
+export class RedisChangeFeed {
   readonly #poller: ChangePoller;
   readonly #clock: Clock;
   readonly #timeoutMs: number;

@@ -13,7 +13,7 @@ import type { Session } from './session.js';
  */
 export type OrderingClass = 'read' | 'write' | 'publish' | 'subscribe' | 'exclusive' | number;
 
-export interface Command {
+export interface RedisCommand {
   /** The number of arguments, including the command name. A negative arity gives the minimum, as in Redis. */
   readonly arity: number;
   /** Undefined if the command does not use the key-value store and replies immediately. */
@@ -50,7 +50,7 @@ export interface Command {
 }
 
 /** Maps lower-case command names to commands. A subcommand is named like `client|id`. */
-export type Commands = Readonly<Record<string, Command>>;
+export type Commands = Readonly<Record<string, RedisCommand>>;
 
 export const requireReadAll = (): Permission[] => [{ right: 'read', keys: ALL_KEYS }];
 

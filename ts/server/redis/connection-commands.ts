@@ -2,7 +2,7 @@
 import { memoryUsage } from '../../base/process-limits.js';
 import { VERSION } from '../../base/version.js';
 import { ADMIN, keyPermission, OBSERVE } from '../../kv/auth/access-control.js';
-import type { Command, Commands } from './command.js';
+import type { Commands, RedisCommand } from './command.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import { matchesGlob, validatePattern } from './glob.js';
 import type { KeyspaceEvents } from './keyspace-events.js';
@@ -41,7 +41,7 @@ const SETTINGS = {
 export const NO_AUTH = 'NOAUTH Authentication required.';
 
 /** Defines a command that replies OK unless `run` throws. */
-function okCommand(arity: number, run: (session: Session, args: Args) => void): Command {
+function okCommand(arity: number, run: (session: Session, args: Args) => void): RedisCommand {
   return {
     arity,
     run(session, args) {

@@ -1,6 +1,6 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../../base/errors.js';
-import { argAt, type Command, type Commands, type OrderingClass } from './command.js';
+import { argAt, type Commands, type OrderingClass, type RedisCommand } from './command.js';
 import { NO_AUTH } from './connection-commands.js';
 import { DATABASE_COUNT, parseDatabase, storedKeys } from './databases.js';
 import {
@@ -36,7 +36,7 @@ const ALLOWED_WHILE_SUBSCRIBED = new Set([
 export interface ParsedCommand {
   readonly name: string;
   /** Undefined if the command is unknown. */
-  readonly command: Command | undefined;
+  readonly command: RedisCommand | undefined;
   readonly args: Args;
   readonly memoryBytes: number;
 }
@@ -52,14 +52,14 @@ function isNamed(arg: Buffer | undefined, name: string): boolean {
 }
 
 export class Dispatcher {
-  readonly #commands: ReadonlyMap<string, Command>;
+  readonly #commands: ReadonlyMap<string, RedisCommand>;
   /** The commands that have subcommands, such as `client`. `#commands` has these under names such as `client|id`. */
   readonly #withSubcommands: ReadonlySet<string>;
   readonly #store: RedisStore;
   readonly #shardCount: () => number;
   /** The last lookup. A pipeline often repeats one command, whose name then need not be decoded again. */
   #lastName = '';
-  #lastCommand: Command | undefined;
+  #lastCommand: RedisCommand | undefined;
 
   constructor(commands: Commands, store: RedisStore, shardCount: () => number) {
     this.#commands = new Map(Object.entries(commands));
@@ -112,7 +112,7 @@ export class Dispatcher {
   }
 
   /** Lets a command overlap only with others that use the same log. */
-  #shardClass(command: Command, args: Args, database: number): OrderingClass {
+  #shardClass(command: RedisCommand, args: Args, database: number): OrderingClass {
     const keys = storedKeys(database, command.keys?.(args) ?? []).filter(isValidKey);
     const [group, ...others] = keys.map((key) => this.#store.groupOf(key));
     return group !== undefined && others.every((other) => other === group) ? group : 'exclusive';
@@ -132,7 +132,7 @@ export function dispatch(
 ): ReplyOrPromise | CombinedWrites {
   const { transaction } = session;
   const { name, args } = parsed;
-  let command: Command;
+  let command: RedisCommand;
   try {
     command = validateCommand(session, parsed);
   } catch (error) {
@@ -155,7 +155,12 @@ export function dispatch(
   });
 }
 
-function execute(session: Session, command: Command, args: Args, ordering: OrderingClass | undefined): ReplyOrPromise {
+function execute(
+  session: Session,
+  command: RedisCommand,
+  args: Args,
+  ordering: OrderingClass | undefined,
+): ReplyOrPromise {
   const { transaction } = session;
   if (transaction.isOpen && command.inMulti !== 'runs') return queue(session, command, args);
   if (command.runAsWrite && ordering === 'write') return command.runAsWrite(session, args);
@@ -171,7 +176,7 @@ function execute(session: Session, command: Command, args: Args, ordering: Order
 
 function queue(
   session: Session,
-  { replicated, run, ordering, isLogRead = false }: Command,
+  { replicated, run, ordering, isLogRead = false }: RedisCommand,
   args: Args,
 ): ReplyOrPromise {
   const database = session.databaseOfNextCommand;
@@ -180,7 +185,7 @@ function queue(
   return session.transaction.add({ isLocal: replicated === undefined, isReadOnly, prepare }, args);
 }
 
-function validateCommand(session: Session, { name, command, args }: ParsedCommand): Command {
+function validateCommand(session: Session, { name, command, args }: ParsedCommand): RedisCommand {
   if (command === undefined) return rejectUnknownCommand(name, args);
   const { arity } = command;
   // As in Redis, a negative arity is a minimum.

@@ -4,7 +4,7 @@
 import { LIMITS, MiB } from '../../base/limits.js';
 import type { CollectionType } from '../../client/key-value.js';
 import { REDIS_COMMANDS } from '../../proto/redis-commands.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { argAt, type Commands, type RedisCommand } from './command.js';
 import { storedKey } from './databases.js';
 import { LOG_COMMANDS, logCommand } from './log-command.js';
 import {
@@ -41,7 +41,7 @@ const allArgs = (args: Args): Args => args.slice(1);
  * Passes stored keys (see databases.ts) to `run` and `runAsWrite`, which can then ignore the selected database. The keys
  * are the arguments from 1 to `lastKeyIndex`.
  */
-function onStoredKeys(command: Command, lastKeyIndex = Number.POSITIVE_INFINITY): Command {
+function onStoredKeys(command: RedisCommand, lastKeyIndex = Number.POSITIVE_INFINITY): RedisCommand {
   const translate = ({ database }: Session, args: Args): Args =>
     database === 0 ? args : args.map((arg, i) => (i >= 1 && i <= lastKeyIndex ? storedKey(database, arg) : arg));
   const { run, runAsWrite } = command;
@@ -56,14 +56,14 @@ function onStoredKeys(command: Command, lastKeyIndex = Number.POSITIVE_INFINITY)
  * Defines a read that this node serves with `run`. It goes through the Raft log only inside MULTI, or if one of its
  * keys is under WATCH.
  */
-function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
+function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): RedisCommand {
   return { ...logCommand(REDIS_COMMANDS.mget), arity, isLogRead: false, ordering: 'read', run };
 }
 
 function singleKeyReadCommand(
   reply: (value: Uint8Array | undefined, resp3: boolean) => Reply,
   collectionReply = (_: CollectionType): Reply => WRONG_TYPE,
-): Command {
+): RedisCommand {
   return readCommand(2, ({ reads, resp3, caller }, args) => {
     const key = argAt(args, 1);
     if (!isValidKey(key)) return reply(undefined, resp3);

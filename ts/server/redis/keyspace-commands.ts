@@ -9,7 +9,7 @@ import type { RangeOptions } from '../../client/key-value.js';
 import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
-import type { Command, Commands } from './command.js';
+import type { Commands, RedisCommand } from './command.js';
 import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
@@ -173,7 +173,9 @@ async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>
  * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
  * shard.
  */
-function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
+function patternCommand(
+  patternOf: (args: Args) => string,
+): Pick<RedisCommand, 'ordering' | 'permissions' | 'replicated'> {
   const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
   return {
     ordering: 'exclusive',
@@ -184,7 +186,7 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-function flushCommand(store: RedisStore, scope: 'database' | 'all'): Command {
+function flushCommand(store: RedisStore, scope: 'database' | 'all'): RedisCommand {
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,

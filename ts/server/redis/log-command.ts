@@ -1,13 +1,13 @@
 // Turns an entry of the table in ts/proto/redis-commands.ts into a command that goes through the Raft log.
 import { keyPermission, type Permission } from '../../kv/auth/access-control.js';
 import { REDIS_COMMANDS, type RedisCommandSpec } from '../../proto/redis-commands.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { argAt, type Commands, type RedisCommand } from './command.js';
 import { storedKey, storedKeys } from './databases.js';
 import { lowerCaseArg } from './replies.js';
 import type { Args } from './request-reader.js';
 import { COMBINABLE_COMMANDS } from './write-combiner.js';
 
-type LogCommand = Command & Required<Pick<Command, 'permissions' | 'replicated'>>;
+type LogCommand = RedisCommand & Required<Pick<RedisCommand, 'permissions' | 'replicated'>>;
 
 const needs = (right: 'read' | 'write', keys: Args): Permission[] => keys.map((key) => keyPermission(right, key));
 
@@ -40,7 +40,7 @@ function transferCommand(
   arity: number,
   sourceRight: 'read' | 'write',
   targetOf: (args: Args) => [key: Buffer, index: Buffer | undefined],
-): Command {
+): RedisCommand {
   const keys = (args: Args, database: number): Args => {
     const [target, index] = targetOf(args);
     const targetDatabase = index === undefined ? database : Number(lowerCaseArg(index));

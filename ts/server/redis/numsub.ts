@@ -5,9 +5,9 @@
 import { fromLatin1 } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { secretBytes } from '../../base/token.js';
-import type { ChangeFeed } from './change-feed.js';
-import type { StatusSource } from './discovery.js';
-import { discoverRedisNodes } from './discovery.js';
+import type { RedisChangeFeed } from './change-feed.js';
+import type { StatusSource } from './listeners.js';
+import { discoverRedisNodes } from './listeners.js';
 import { throwRedisError } from './replies.js';
 import type { RedisStore } from './store.js';
 
@@ -26,7 +26,7 @@ export class ClusterNumsub {
   readonly #store: RedisStore;
   readonly #clock: Clock;
   readonly #random: Random | undefined;
-  readonly #feed: ChangeFeed;
+  readonly #feed: RedisChangeFeed;
   readonly #countLocal: (channel: string) => number;
   readonly #pendingQueries = new Map<string, (response: number[]) => void>();
 
@@ -38,7 +38,7 @@ export class ClusterNumsub {
   constructor(
     service: StatusSource,
     store: RedisStore,
-    feed: ChangeFeed,
+    feed: RedisChangeFeed,
     countLocal: (channel: string) => number,
     clock: Clock,
     random: Random | undefined,

@@ -6,7 +6,7 @@ import { LIMITS } from '../../base/limits.js';
 import { resolveRange } from '../../client/range.js';
 import { keyPermission, OBSERVE, type Permission } from '../../kv/auth/access-control.js';
 import { type Broker, mayMatchKeyspaceEvents, SENTINEL_CHANNELS, type SubscriptionKind } from './broker.js';
-import { argAt, type Command, type Commands, requireReadAll } from './command.js';
+import { argAt, type Commands, type RedisCommand, requireReadAll } from './command.js';
 import { databasePrefix } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
@@ -32,7 +32,7 @@ function subscriptionPermissions(kind: SubscriptionKind, name: string): Permissi
   return [{ right: 'read', keys: resolveRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
-function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
+function subscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): RedisCommand {
   return {
     arity: -2,
     ordering: 'subscribe',
@@ -55,7 +55,7 @@ function subscribeCommand(broker: Broker, commandName: string, kind: Subscriptio
   };
 }
 
-function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): Command {
+function unsubscribeCommand(broker: Broker, commandName: string, kind: SubscriptionKind): RedisCommand {
   return {
     arity: -1,
     inMulti: 'refused',

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import { MiB } from '../../base/limits.js';
 import { EVAL, SCRIPT_BYTES_MAX } from '../../client/redis/scripts.js';
 import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../../kv/auth/access-control.js';
-import { argAt, type Command, type Commands } from './command.js';
+import { argAt, type Commands, type RedisCommand } from './command.js';
 import { storedKeys } from './databases.js';
 import { LruCache } from './lru-cache.js';
 import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
@@ -43,7 +43,7 @@ function declaredKeys(args: Args): Args {
  *
  * @param resolveSource - Returns the script's source, given the command's first argument.
  */
-function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): Command {
+function evalCommand(name: 'eval' | 'eval_ro', scripts: LruCache, resolveSource: typeof lookUpScript): RedisCommand {
   return {
     arity: -3,
     ordering: 'write',

@@ -2,9 +2,9 @@
 // reported as the master. Any node serves every command, so reporting a stale master costs an extra hop but loses no
 // data.
 import type { Broker } from './broker.js';
-import type { Command, Commands } from './command.js';
-import type { StatusSource } from './discovery.js';
-import { discoverRedisNodes, type RedisNode } from './discovery.js';
+import type { Commands, RedisCommand } from './command.js';
+import type { StatusSource } from './listeners.js';
+import { discoverRedisNodes, type RedisNode } from './listeners.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 
 /** Clients may ask for any master name. A change of the master is announced for at most this many names. */
@@ -112,7 +112,7 @@ function topologyCommand(
   sentinel: Sentinel,
   arity: number,
   reply: (topology: Topology, resp3: boolean) => Reply,
-): Command {
+): RedisCommand {
   return {
     arity,
     ordering: 'read',
@@ -122,7 +122,7 @@ function topologyCommand(
 }
 
 /** Every node claims to be a master in ROLE and INFO, so the list of Redis replicas is empty. */
-const NO_REPLICAS: Command = { arity: 3, run: () => array([]) };
+const NO_REPLICAS: RedisCommand = { arity: 3, run: () => array([]) };
 
 export function sentinelCommands(sentinel: Sentinel): Commands {
   return {

@@ -14,7 +14,7 @@ import { postProcessReply, type ReplicatedCommand } from './replicated-command.j
 import type { Reply } from './replies.js';
 import type { PausableConnection, ScriptQueues } from './script-queue.js';
 import { encodedBytes, type RedisRequest, type RedisResult, type RedisStore } from './store.js';
-import { Transaction } from './transaction.js';
+import { RedisTransaction } from './transaction.js';
 import { WriteCombiner } from './write-combiner.js';
 
 /** The operations on a connection that commands may use. */
@@ -35,7 +35,7 @@ export class Session implements Subscriber {
   readonly #store: RedisStore;
   readonly connection: SessionConnection;
   readonly id: number;
-  readonly transaction: Transaction;
+  readonly transaction: RedisTransaction;
   /** Keeps the requests to the state machine in order. */
   readonly sequence: RequestSequence;
   readonly combiner: WriteCombiner;
@@ -79,7 +79,7 @@ export class Session implements Subscriber {
     this.#broker = broker;
     this.#scriptQueues = scriptQueues;
     this.#authenticator = authenticator;
-    this.transaction = new Transaction(store, (bytes) => connection.trackMemory(bytes));
+    this.transaction = new RedisTransaction(store, (bytes) => connection.trackMemory(bytes));
     this.sequence = store.createSequence();
     this.combiner = new WriteCombiner(
       (key) => store.groupOf(key),

@@ -7,7 +7,7 @@ import type { RedisResult } from '../../client/redis/result.js';
 import type { RequestSequence } from '../../client/redis/sequence.js';
 import type { Withdrawal } from '../../client/redis/withdrawal.js';
 import { CHANGE } from '../../proto/change-frames.js';
-import { ChangeFeed, type ChangeFeedConsumer } from './change-feed.js';
+import { type ChangeFeedConsumer, RedisChangeFeed } from './change-feed.js';
 import type { WatchKey } from './wait-queues.js';
 
 export { encodedBytes, isValidKey } from '../../client/redis/request.js';
@@ -39,9 +39,9 @@ export class RedisStore extends KeyValueClient {
     return poller.pollChanges(cursors, (1 << CHANGE.put) | (1 << CHANGE.delete), signal, /* keysOnly */ true);
   }
 
-  createChangeFeed(consumer: ChangeFeedConsumer): ChangeFeed {
+  createChangeFeed(consumer: ChangeFeedConsumer): RedisChangeFeed {
     const { poller, clock, timeoutMs, lifecycle } = this.#extension;
-    return new ChangeFeed(poller, clock, timeoutMs, lifecycle, consumer);
+    return new RedisChangeFeed(poller, clock, timeoutMs, lifecycle, consumer);
   }
 
   /** True once a script has been retried because it used an undeclared key. */

@@ -39,7 +39,7 @@ interface Executor {
   runInStateMachine(request: RedisRequest): Promise<RedisResult>;
 }
 
-export class Transaction {
+export class RedisTransaction {
   readonly #store: RedisStore;
   readonly #onMemoryChange: (bytes: number) => void;
   /** Maps each watched key to its version stamp. */

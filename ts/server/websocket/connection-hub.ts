@@ -10,7 +10,7 @@ import type { BackendSocket, UpgradeRequest } from '../backends/backend.js';
 import { parseCredentials } from '../credentials.js';
 import type { RequestMemory, ResponseMemory } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
-import type { FrameHandler, LeaderInfo, NodeView } from '../node-interface.js';
+import type { LeaderInfo, NodeFrameHandler, NodeView } from '../node-interface.js';
 import { CLOSE_CODE, ClientConnection, ConnectionBatch, ConnectionStats, ResponseWriter } from './connection.js';
 
 export class ConnectionHub {
@@ -25,7 +25,7 @@ export class ConnectionHub {
   readonly #flushes: ConnectionBatch;
   readonly #turnEnds: ConnectionBatch;
   /** Both are undefined until the node has recovered its data. */
-  #service: FrameHandler | undefined;
+  #service: NodeFrameHandler | undefined;
   #access: AccessControl | undefined;
   /** The encoded announcement of the current leader and all nodes' addresses. Id 0 means that no leader is known. */
   #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, /* endpoints */ '', META_GROUP);
@@ -54,7 +54,7 @@ export class ConnectionHub {
     );
   }
 
-  attach(service: FrameHandler & NodeView, access: AccessControl): void {
+  attach(service: NodeFrameHandler & NodeView, access: AccessControl): void {
     this.#service = service;
     this.#access = access;
     this.#unsubscribe = service.onLeaderChange((leader, endpoints) => this.#onLeaderChange(leader, endpoints));

@@ -23,7 +23,7 @@ import { malformed } from '../../proto/table-reader.js';
 import type { BackendSocket, ConnectionEvents } from '../backends/backend.js';
 import { DrainCounter, ITEM_OVERHEAD_BYTES, type RequestMemory, type ResponseMemory } from '../flow-control.js';
 import type { ServerLimits } from '../limits.js';
-import type { FrameHandler } from '../node-interface.js';
+import type { NodeFrameHandler } from '../node-interface.js';
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
 export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
@@ -72,7 +72,7 @@ export class ConnectionBatch {
 
 interface ConnectionDeps {
   readonly writer: ResponseWriter;
-  readonly service: FrameHandler;
+  readonly service: NodeFrameHandler;
   readonly limits: ServerLimits;
   readonly requestMemory: RequestMemory;
   readonly stats: ConnectionStats;
@@ -90,7 +90,7 @@ interface ConnectionDeps {
 }
 
 export class ClientConnection implements ConnectionEvents, Requester {
-  readonly #service: FrameHandler;
+  readonly #service: NodeFrameHandler;
   readonly #limits: ServerLimits;
   readonly #requestMemory: RequestMemory;
   readonly #stats: ConnectionStats;

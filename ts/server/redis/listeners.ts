@@ -1,6 +1,6 @@
 // Finds the cluster's Redis listeners. Each node includes its Redis address in its status.
 
-import type { ClusterStatus } from '../../kv/status/status.js';
+import type { FullClusterStatus } from '../../kv/status/status.js';
 import { type HostPort, tryParseHostPort } from '../../transport/address.js';
 
 /** Short, because Redis clients use short timeouts for Sentinel requests. */
@@ -8,7 +8,7 @@ const STATUS_TIMEOUT_MS = 500;
 
 export interface StatusSource {
   readonly nodeId: number;
-  clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
+  clusterStatus(timeoutMs?: number): Promise<FullClusterStatus>;
 }
 
 export interface RedisStatusFields {

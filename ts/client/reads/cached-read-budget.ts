@@ -28,7 +28,7 @@ const BATCH_THRESHOLD = 256;
  * writer. Once the budget is spent, reads therefore take the batched path until the turn ends. The budget is also set
  * to zero while there are enough concurrent reads to fill batches.
  */
-export class CachedReads {
+export class CachedReadBudget {
   readonly #read: ReadCached;
   #budget = BUDGET_PER_TURN;
   /** The number of `get` calls in this turn that skipped the cached read. */

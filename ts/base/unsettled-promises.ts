@@ -1,7 +1,7 @@
 import { NumberMap } from './number-map.js';
 
 /** Tracks calls whose promises have not settled, so that `close` can wait for them. */
-export class PendingCalls {
+export class UnsettledPromises {
   readonly #calls = new NumberMap<Promise<unknown>>();
   #nextId = 0;
 
