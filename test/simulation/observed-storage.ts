@@ -8,11 +8,11 @@ import type {
   DurableLog,
   GroupRecovery,
   IncarnationStore,
+  KvStateMachine,
   LogStore,
   Output,
   ReplicaTombstone,
   SplitChild,
-  StateMachine,
   Storage,
   StorageDigest,
   StorageIdentity,
@@ -29,7 +29,7 @@ import type { StorageObserver } from './storage-observer.js';
 
 export class ObservedStorage implements Storage {
   readonly log: LogStore;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly snapshots: ObservedSnapshots;
   readonly leases: ObservedLeases;
   readonly #inner: Storage;

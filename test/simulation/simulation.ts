@@ -30,7 +30,6 @@
 // - liveness-phase.ts, readiness-check.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
-import { NetworkFaults } from '../../ts/simulation/network-faults.js';
 import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { MemoryTarget } from '../support/memory-target.js';
@@ -55,6 +54,7 @@ import { LivenessPhase } from './liveness-phase.js';
 import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
 import { NodeReplacer } from './members/node-replacer.js';
 import { PlacementChanger } from './members/placement-changer.js';
+import { CorruptingNetworkFaults } from './network-faults.js';
 import type { SimulatedNode } from './node.js';
 import { nodeLabels, nodeOptions, ROOT_TOKEN } from './node-options.js';
 import type { RunOptions } from './options.js';
@@ -123,7 +123,7 @@ export class Simulation implements SimulationContext {
   /** The random generator for faults. */
   readonly prng: Prng;
   readonly cluster: Cluster;
-  readonly networkFaults: NetworkFaults;
+  readonly networkFaults: CorruptingNetworkFaults;
   readonly clientNetwork: ClientNetwork;
   readonly workloadRunner: WorkloadRunner;
   readonly trace: Trace;
@@ -202,7 +202,7 @@ export class Simulation implements SimulationContext {
     const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
     this.#attachChecker();
-    this.networkFaults = new NetworkFaults(options, new Prng(options.seed, 'weather'));
+    this.networkFaults = new CorruptingNetworkFaults(options, new Prng(options.seed, 'weather'));
     this.#supervisor = new ProcessSupervisor({
       cluster: this.cluster,
       clientNetwork: () => this.clientNetwork,

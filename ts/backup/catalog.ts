@@ -4,6 +4,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
+import { formatTime } from '../base/format.js';
 import { toFileError } from './directory-target.js';
 import {
   type BackupDescription,
@@ -34,8 +35,6 @@ export interface CatalogOptions {
 }
 
 const CONCURRENT_DOWNLOADS = 8;
-
-const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 /**
  * The restore points in a backup location. Only `open` and `prune` list the location. In between, the catalog knows its

@@ -8,6 +8,7 @@ import { Backoff } from '../base/backoff.js';
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
+import { ALL_KEYS, EMPTY_RANGE, type KeyRange, rangeAfterShard } from '../base/key-range.js';
 import { FRAME, META_GROUP } from '../proto/frame.js';
 import {
   decodeShardMap,
@@ -18,13 +19,13 @@ import {
   shardIndexOf,
   shardIndexOfText,
 } from '../proto/shard-map.js';
-import { abortError, Call, type PendingCalls } from './call.js';
+import { abortError, type Call, type PendingCalls } from './call.js';
 import type { Channel, ChannelListener, ResponseHandler } from './channel.js';
-import { EMPTY_RANGE, type Range, rangeAfterShard } from './range.js';
 import { readTimeoutError } from './reads/call.js';
+import { WaitingCall } from './waiting-call.js';
 
 /** A shard descriptor: a key range, from `first` up to but excluding `end`, and the Raft group that serves it. */
-export interface Shard extends Range {
+export interface Shard extends KeyRange {
   readonly group: number;
   /**
    * The group of the next shard in key order, or this shard's own group if it is the last. Splitting this shard gives
@@ -40,8 +41,6 @@ export interface Shard extends Range {
  * other, and not the other writes of a healthy coordinator.
  */
 const ISOLATION_MS = 10_000;
-
-const UNBOUNDED = new Uint8Array(0);
 
 /**
  * The `on...` methods other than `onChange` are called by the channel, the client's connection to a node. They report
@@ -85,18 +84,18 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 
   /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */
-  firstShardOf(range: Range, reverse: boolean): Shard {
+  firstShardOf(range: KeyRange, reverse: boolean): Shard {
     if (!reverse || range === EMPTY_RANGE) return this.shardForKey(range.first);
     const { shards } = this.#map;
     if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
     const last = shardIndexOf(this.#map, range.end);
     // The end is exclusive, so a shard that starts exactly there is outside the range.
-    const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
+    const startsAtRangeEnd = equalBytes(shards[last]?.start ?? ALL_KEYS.first, range.end);
     return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
   }
 
   /** Returns the shard in which the range starts, and all further shards that it reaches. */
-  shardsOf(range: Range): Shard[] {
+  shardsOf(range: KeyRange): Shard[] {
     const shards: Shard[] = [];
     let rest = range;
     do {
@@ -155,7 +154,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
         return;
       }
       const timeoutError = (): EraftError => readTimeoutError(description, this.#channel.causeOfDelay(this.#lastError));
-      const waiter = new RefreshWaiter(deadline, resolve, reject, this.#waiters, timeoutError);
+      const withdraw = (): undefined => void this.#waiters.delete(waiter);
+      const waiter = new WaitingCall(deadline, reject, withdraw, timeoutError, resolve);
       this.#waiters.set(waiter, shard);
       this.#pending.add(waiter, signal);
       // `markStale` started a fetch, which an in-process transport may have answered synchronously with an old map. A
@@ -231,31 +231,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   }
 }
 
-/** A scan that hit a stale route and waits for a newer shard map. */
-class RefreshWaiter extends Call {
-  readonly #waiters: Map<Call, unknown>;
-  readonly timeoutError: () => EraftError;
-
-  constructor(
-    deadline: number,
-    resolve: () => void,
-    reject: (error: unknown) => void,
-    waiters: Map<Call, unknown>,
-    timeoutError: () => EraftError,
-  ) {
-    super(deadline, reject, resolve);
-    this.#waiters = waiters;
-    this.timeoutError = timeoutError;
-  }
-
-  /** Called when the wait times out or is cancelled. */
-  withdraw(): undefined {
-    this.#waiters.delete(this);
-  }
-}
-
 function shardAt({ shards }: ShardMap, index: number): Shard {
-  const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
+  const { start, group } = shards[index] ?? { start: ALL_KEYS.first, group: META_GROUP };
   const next = shards[index + 1];
-  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbor: next?.group ?? group };
+  return { group, first: start, end: next?.start ?? ALL_KEYS.end, neighbor: next?.group ?? group };
 }

@@ -10,6 +10,7 @@ import type { Build } from '../base/feature-level.js';
 import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { withoutUndefined } from '../base/objects.js';
 import { checkMemoryLimit, checkOpenFilesLimit, fitToMemory } from '../base/process-limits.js';
 import { unixMs } from '../base/timers.js';
 import { ROOT_TOKEN_LENGTH_MIN, validateToken } from '../base/token.js';
@@ -356,8 +357,4 @@ function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): 
       `node ${id} is not in the list of peers (${[...peers.keys()].join(', ')}). Correct the id or peers option`,
     );
   }
-}
-
-function withoutUndefined<T extends object>(values: T): Partial<T> {
-  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>;
 }

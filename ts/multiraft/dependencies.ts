@@ -9,7 +9,7 @@ import type { LoadReport } from '../proto/control-messages.js';
 import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
-import type { JoinRequest, Network } from '../transport/network.js';
+import type { JoinConnection, Network } from '../transport/network.js';
 import type { BusyPoller } from './busy-poll.js';
 import type { NodeLimits, RaftTimeouts } from './options.js';
 import type { ReplicaHandle, ReplicaListener } from './replica-handle.js';
@@ -47,7 +47,7 @@ export interface MultiRaftService {
    * Called when a node asks to join the cluster. `frame` is its encoded request, in the client protocol. The service
    * responds through `request`.
    */
-  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void;
+  onJoinRequest(frame: Uint8Array, connection: JoinConnection): void;
   /** Called on the meta group's leader with the load of a node, which may be this one. */
   onLoadReport(from: number, report: LoadReport): void;
   /** Called when a peer connects or disconnects. */
@@ -57,7 +57,7 @@ export interface MultiRaftService {
 }
 
 export interface MultiRaftOptions {
-  /** This node's id. It is also the id of its replica in the meta group (see `metaGroupId`). */
+  /** This node's id. It is also the id of its replica in the meta group. */
   readonly nodeId: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
   readonly initialCluster: ReadonlyMap<ReplicaId, string>;
@@ -65,8 +65,6 @@ export interface MultiRaftOptions {
    * The meta group's Raft configuration, and its log index, that this node received when it joined a running cluster.
    */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
-  /** The meta group is the Raft group that stores the cluster's metadata. Every node is a member of it. */
-  readonly metaGroupId: number;
   readonly storage: Storage;
   /** Returns access to a group's snapshot files. `tags` matches asynchronous storage responses to their requests. */
   readonly snapshotFiles: (groupId: number, tags: RequestTags) => SnapshotFiles;

@@ -3,6 +3,7 @@ import { EraftError } from '../base/errors.js';
 import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import type { Logger } from '../base/logger.js';
 import type { LeaseMessage } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -10,7 +11,7 @@ import type { SnapshotFrame } from '../proto/snapshot-frames.js';
 import type { ShardOrigin } from '../proto/splitting.js';
 import { malformed } from '../proto/table-reader.js';
 import type { RaftConfig } from '../raft/config.js';
-import type { Configuration } from '../raft/configuration.js';
+import type { RaftConfiguration } from '../raft/configuration.js';
 import type { Append, Health, Message, ReplicaId } from '../raft/messages.js';
 import type { ProgressStatus } from '../raft/progress.js';
 import { RaftNode } from '../raft/raft-node.js';
@@ -61,7 +62,6 @@ export interface ReplicaTimers {
 }
 
 export interface ReplicaOptions {
-  readonly metaGroupId: number;
   readonly storage: Pick<Storage, 'log' | 'stateMachine'>;
   readonly clock: Clock;
   readonly random: Random;
@@ -242,7 +242,7 @@ export class Replica implements ReplicaHandle, AppendSource {
   }
 
   #raftConfig(tickMs: number, confEntries: ConfEntries): RaftConfig {
-    const { limits, times, random, metaGroupId, laggingFollowers } = this.#options;
+    const { limits, times, random, laggingFollowers } = this.#options;
     const electionTicks = Math.ceil(times.electionTimeoutMs / tickMs);
     return {
       id: this.#membership.id,
@@ -262,7 +262,7 @@ export class Replica implements ReplicaHandle, AppendSource {
       mayBeTransferee: (member) => !confEntries.isDiverged(member),
       // A shard starts with data from a split, which is not in its log, so a replica with an empty log must not
       // campaign.
-      needsInitialState: this.groupId !== metaGroupId,
+      needsInitialState: this.groupId !== META_GROUP,
       noopEntryBytes: NOOP_ENTRY_BYTES,
     };
   }
@@ -346,7 +346,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     return this.#raft.installing;
   }
 
-  get latestConf(): Configuration {
+  get latestConf(): RaftConfiguration {
     return this.#raft.conf;
   }
 
@@ -506,7 +506,7 @@ export class Replica implements ReplicaHandle, AppendSource {
     if (previous.role === role && previous.term === term && previous.leader === leader) return false;
     if (previous.role !== role || previous.leader !== leader) {
       const { logger } = this.#options;
-      const groupField = this.groupId === this.#options.metaGroupId ? {} : { group: this.groupId };
+      const groupField = this.groupId === META_GROUP ? {} : { group: this.groupId };
       logger.info('role', { node: this.#nodeId, ...groupField, role, term, leader: nodeOf(leader) });
     }
     this.#lastRoleState = { role, term, leader };

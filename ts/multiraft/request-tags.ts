@@ -6,21 +6,21 @@ import { RESPONSE_HEADER_BYTES, type Storage } from '../storage/index.js';
  * Handles a response of the storage engine: an error, or else the payload `bytes[start, end)`, which is valid only
  * during the call.
  */
-export type ResponseHandler = (error: EraftError | undefined, bytes: Uint8Array, start: number, end: number) => void;
+export type StorageResponseHandler = (error: EraftError | undefined, bytes: Uint8Array, start: number, end: number) => void;
 
 /**
  * Assigns a numeric tag to each asynchronous storage request. The response carries the tag, which identifies its
  * handler.
  */
 export class RequestTags {
-  readonly #handlers = new NumberMap<ResponseHandler>();
+  readonly #handlers = new NumberMap<StorageResponseHandler>();
   #nextTag = 1;
 
   get count(): number {
     return this.#handlers.size;
   }
 
-  register(handler: ResponseHandler): number {
+  register(handler: StorageResponseHandler): number {
     while (this.#handlers.has(this.#nextTag)) this.#advance();
     const tag = this.#nextTag;
     this.#advance();
@@ -29,7 +29,7 @@ export class RequestTags {
   }
 
   /** Frees `tag` and returns its handler. */
-  release(tag: number): ResponseHandler | undefined {
+  release(tag: number): StorageResponseHandler | undefined {
     return this.#handlers.remove(tag);
   }
 

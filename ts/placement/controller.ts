@@ -1,7 +1,7 @@
 import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import type { ControlMessage, LoadReport } from '../proto/control-messages.js';
-import type { Configuration, PlacementRequest } from '../proto/placement.js';
+import type { PlacementRequest, WireConfiguration } from '../proto/placement.js';
 import { LayoutHistory } from './layout-history.js';
 import { LeaderLoadBalancer } from './leader-load.js';
 import { MoveScheduler } from './move-scheduler.js';
@@ -66,8 +66,8 @@ export class PlacementController {
 
   constructor(deps: PlacementControllerDeps) {
     this.#deps = deps;
-    const { shardMap, systemKeys, sendCommand, metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
-    const cluster = { metaGroupId, metaGroupConf, shardsPerNodeMax, isSharded, nodes };
+    const { shardMap, systemKeys, sendCommand, metaGroupConf, shardsPerNodeMax, isSharded, nodes } = deps;
+    const cluster = { metaGroupConf, shardsPerNodeMax, isSharded, nodes };
     this.#history = new LayoutHistory(systemKeys, deps.logger);
     this.#overrides = new PlacementOverrides(systemKeys);
     this.#moves = new MoveScheduler(this.#overrides);
@@ -87,7 +87,7 @@ export class PlacementController {
     return this.#view.replicationFactor;
   }
 
-  get currentLayout(): Configuration {
+  get currentLayout(): WireConfiguration {
     return this.#view.currentLayout;
   }
 

@@ -1,7 +1,13 @@
 import { EraftError } from '../base/errors.js';
 import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
+import { META_GROUP } from '../proto/frame.js';
 import { confStateOf } from '../proto/group-conf.js';
-import { type AutoSplitRequest, areSameNodes, type Configuration, type PlacementRequest } from '../proto/placement.js';
+import {
+  type AutoSplitRequest,
+  areSameNodes,
+  type PlacementRequest,
+  type WireConfiguration,
+} from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
 import { GROUP_COUNTER_KEY } from '../proto/system-frames.js';
 import type { LayoutHistory } from './layout-history.js';
@@ -13,7 +19,7 @@ import type { SystemKeys } from './system-keys.js';
 import { assertMoveKeepsTolerance, assertToleranceKept, assertUnpinningKeepsTolerance } from './tolerance-check.js';
 import { type ClusterFacts, DEFAULT_REPLICATION_FACTOR, type PlacementView } from './view.js';
 
-export type RequestCallback = (outcome: EraftError | Configuration) => void;
+export type RequestCallback = (outcome: EraftError | WireConfiguration) => void;
 
 const PENDING_REQUESTS_MAX = 256;
 
@@ -107,7 +113,7 @@ export class PlacementRequests {
   async #processRequest(pending: PendingRequest): Promise<void> {
     const { isCallerWaiting, done } = pending;
     if (!this.#queue.has(pending)) return;
-    let outcome: EraftError | Configuration | null = null;
+    let outcome: EraftError | WireConfiguration | null = null;
     try {
       if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
       else this.#queue.delete(pending);
@@ -126,7 +132,7 @@ export class PlacementRequests {
    *
    * @throws {@link EraftError} if the request cannot succeed.
    */
-  async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
+  async #tryComplete(pending: PendingRequest): Promise<WireConfiguration | null> {
     const { request } = pending;
     // A `shards` request fetches the current layout, or the earlier layout with the number `at`.
     if (request.type !== 'shards' || request.at === undefined) {
@@ -184,7 +190,7 @@ export class PlacementRequests {
   /** A new shard does not inherit a pin. The first split leaves the meta group's voters for the default replica count. */
   #assertSplitKeepsTolerance(key: string): void {
     const { shardMap } = this.#deps;
-    const { metaGroupId, metaGroupConf } = this.#cluster;
+    const { metaGroupConf } = this.#cluster;
     if (this.#cluster.isSharded()) {
       const shard = shardMap.shardOf(key);
       if (shard !== undefined && shard.start !== key) assertUnpinningKeepsTolerance(this.#view.planInput([shard]));
@@ -192,7 +198,7 @@ export class PlacementRequests {
     }
     const conf = metaGroupConf();
     const before = this.#view.planInput([
-      { group: metaGroupId, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
+      { group: META_GROUP, nodes: confStateOf(conf).voters, leader: 0, verdict: conf.verdict },
     ]);
     assertToleranceKept(before, { replicationFactor: DEFAULT_REPLICATION_FACTOR });
   }
@@ -259,7 +265,7 @@ export class PlacementRequests {
    */
   async #split(pending: PendingRequest, key: string, autoSplit?: AutoSplitRequest): Promise<boolean> {
     const { shardMap, sendCommand, systemKeys } = this.#deps;
-    const { metaGroupId, shardsPerNodeMax } = this.#cluster;
+    const { shardsPerNodeMax } = this.#cluster;
     // An automatic split also carries the end key that the shard had at the request, and the limit that it exceeded.
     const splitOrigin = (from: number) =>
       autoSplit && {
@@ -268,7 +274,7 @@ export class PlacementRequests {
       };
     if (!this.#cluster.isSharded()) {
       // Splitting at the empty key gives all user keys to the first shard.
-      sendCommand({ type: 'split', group: metaGroupId, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroupId) });
+      sendCommand({ type: 'split', group: META_GROUP, id: FIRST_SHARD, key: '', ...splitOrigin(META_GROUP) });
       return false;
     }
     const shard = shardMap.shardOf(key);

@@ -1,3 +1,4 @@
+import { partitionPoint } from '../base/search.js';
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ShardMap } from '../proto/shard-map.js';
@@ -116,14 +117,7 @@ export class ShardMapCache {
   /** Returns the shard that contains `key`, which is a latin1 string with one code unit per byte. */
   shardOf(key: string): ShardDescriptor | undefined {
     const { shards } = this;
-    let low = 0;
-    let high = shards.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if ((shards[middle]?.start ?? '') <= key) low = middle + 1;
-      else high = middle;
-    }
-    return shards[low - 1];
+    return shards[partitionPoint(shards, ({ start }) => start <= key) - 1];
   }
 
   /**

@@ -1,6 +1,6 @@
 import type { ShardDescriptor } from '../proto/control-messages.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { Configuration, ShardInfo } from '../proto/placement.js';
+import type { WireConfiguration, WireShardInfo } from '../proto/placement.js';
 import type { LayoutHistory } from './layout-history.js';
 import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
@@ -11,8 +11,6 @@ export const DEFAULT_REPLICATION_FACTOR = 3;
 
 /** The facts about the cluster on which placement depends. */
 export interface ClusterFacts {
-  /** The id of the meta group, the Raft group that stores cluster metadata. */
-  readonly metaGroupId: number;
   /** Returns the configuration of the meta group. */
   readonly metaGroupConf: () => GroupConf;
   /** A split is rejected if it would give a node more shards than this. */
@@ -54,9 +52,9 @@ export class PlacementView {
 
   /**
    * The current shard layout (the range and nodes of every shard), as known to this node. The API calls a layout a
-   * `Configuration`.
+   * `WireConfiguration`.
    */
-  get currentLayout(): Configuration {
+  get currentLayout(): WireConfiguration {
     const { shards } = this.#shardMap;
     const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
     return { number: this.#history.latestNumber, shards: infos };
@@ -70,7 +68,7 @@ export class PlacementView {
     return { nodes: this.#cluster.nodes(), shards, replicationFactor: this.replicationFactor };
   }
 
-  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
+  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): WireShardInfo {
     const pinnedNodes = this.#overrides.pinnedNodes.get(group);
     return {
       shard: group,

@@ -1,4 +1,5 @@
 import { assertBytes, type Bytes, copyBytes } from '../base/bytes.js';
+import { sleep } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { StateMachineRuntime } from '../state-machine/runtime.js';
 import { COMMAND_ID_BYTES } from './options.js';
@@ -46,7 +47,7 @@ export class Workload {
   async #runCaller(runtime: StateMachineRuntime, clock: ProcessClock): Promise<void> {
     const { prng } = this.#world;
     for (;;) {
-      await new Promise<void>((resolve) => clock.after(prng.exponential(THINK_TIME_MS), resolve));
+      await sleep(clock, prng.exponential(THINK_TIME_MS));
       if (this.isStopped) return;
       if (this.#nextQuery !== undefined && prng.chance(0.3)) await this.#query(runtime, this.#nextQuery());
       else

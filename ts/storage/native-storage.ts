@@ -11,7 +11,7 @@ import { awaitNative, callNative, type Engine, loadAddon, toEraftError } from '.
 import { type StorageOptions, toEngineOptions } from './options.js';
 import { decodeLeaseCheck, decodeLookup, decodeOutput } from './outcomes.js';
 import type { SnapshotStore } from './snapshot-store.js';
-import type { StateMachine } from './state-machine.js';
+import type { KvStateMachine } from './state-machine.js';
 import type { Storage } from './storage.js';
 
 /** The methods of an `Engine`, bound to it. Most implement the method of the same name in `Storage` or its parts. */
@@ -164,7 +164,7 @@ function bindLog(engine: Engine, native: BoundEngine): LogStore {
   };
 }
 
-function bindStateMachine(native: BoundEngine): StateMachine {
+function bindStateMachine(native: BoundEngine): KvStateMachine {
   let hasDeferredApply = false;
   return {
     ...native,
@@ -193,7 +193,7 @@ function bindStateMachine(native: BoundEngine): StateMachine {
   };
 }
 
-function bindGetLeased(native: BoundEngine): StateMachine['getLeased'] {
+function bindGetLeased(native: BoundEngine): KvStateMachine['getLeased'] {
   const { getLeased } = loadAddon().Engine;
   let readerId: number | undefined;
   return (group, key, out) => {

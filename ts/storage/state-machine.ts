@@ -1,3 +1,4 @@
+import type { KeyRange } from '../base/key-range.js';
 import type { EngineDescriptor, EngineTxnLock } from './native.js';
 import type { Lookup, Output } from './outcomes.js';
 
@@ -23,6 +24,11 @@ export const RESPONSE_HEADER_BYTES = 16;
  */
 export type GroupRange = Readonly<EngineDescriptor>;
 
+/** Returns undefined if the group has no state yet, or holds only cluster metadata. */
+export function clientKeysOf(range: Omit<GroupRange, 'bytes'> | null): KeyRange | undefined {
+  return range === null || range.system ? undefined : { first: range.start, end: range.end };
+}
+
 /**
  * The keys that a cross-shard transaction has locked in one shard, from `first` to `last` inclusive, and the group that
  * coordinates the transaction.
@@ -40,7 +46,7 @@ export type TransactionLockInfo = Readonly<EngineTxnLock>;
  * An asynchronous method takes a `tag`, a request id that the caller chooses. Its response arrives through
  * `Storage.takeResponses` with that tag. ReadBatch, ScanRequest and similar names are FlatBuffers tables in proto/.
  */
-export interface StateMachine {
+export interface KvStateMachine {
   /**
    * Executes the committed entries up to index `to` in memory, once each and in log order. The results are queued for
    * the calling thread to collect with `takeResults`. Reads do not see the changes until `apply`.
@@ -166,7 +172,7 @@ const RESULT_BUFFER_BYTES = 256 * 1024;
 /** If the result buffer has grown beyond this size, it is replaced by a small one after use. */
 const RESULT_BUFFER_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Iterates over the output of `StateMachine.takeResults` without copying: by log entry, and within it by batch. */
+/** Iterates over the output of `KvStateMachine.takeResults` without copying: by log entry, and within it by batch. */
 export class ResultCursor {
   /** The current batch's result is `buffer[batchStart, batchEnd)`. The caller may overwrite the bytes before it. */
   buffer: Uint8Array = new Uint8Array(RESULT_BUFFER_BYTES);
@@ -176,13 +182,13 @@ export class ResultCursor {
   term = 0;
   group = 0;
   batchCount = 0;
-  readonly #stateMachine: StateMachine;
+  readonly #stateMachine: KvStateMachine;
   #view = new DataView(this.buffer.buffer);
   #batchesLeft = 0;
   #entryEnd = 0;
   #filledBytes = 0;
 
-  constructor(stateMachine: StateMachine) {
+  constructor(stateMachine: KvStateMachine) {
     this.#stateMachine = stateMachine;
   }
 

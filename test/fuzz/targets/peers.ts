@@ -35,9 +35,8 @@ import {
   encodeSnapshotChunk,
   encodeSnapshotOffer,
 } from '../../../ts/proto/snapshot-frames.js';
-import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
-import { type Batch, BatchWriter, decodeBatch } from '../../../ts/state-machine/batch.js';
+import { BatchWriter, decodeBatch, type JournalBatch } from '../../../ts/state-machine/batch.js';
 import { unpackPieces } from '../../../ts/state-machine/snapshot-framing.js';
 import { bufferOf, decoder, hasErrorCode, streamDecoder, type Target } from '../decoder.js';
 import { afterHeader, DIRECTORY_ID, EMPTY, HEX_ID, jsonOf, KEY_A, KEY_M } from './helpers.js';
@@ -158,7 +157,7 @@ async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[
 
 const batchWriter = new BatchWriter();
 
-function encodeBatch({ proposerId, sequence, commands }: Batch): Uint8Array {
+function encodeBatch({ proposerId, sequence, commands }: JournalBatch): Uint8Array {
   for (const command of commands) batchWriter.add(command, command.length);
   return Buffer.from(batchWriter.finish(proposerId, sequence));
 }
@@ -244,7 +243,6 @@ export const PEERS: Target = {
     parent: 2,
     verdict: { checkedAtMs: 2 ** 41, diverged: [2 ** 32 + 1], isDisputed: true },
   }),
-  'split-record': payloadDecoder(decodeSplit, encodeSplit, { group: 2, key: KEY_M, conf: Buffer.from(DIRECTORY_ID) }),
   'ipc-stream': {
     // Two messages, each after a u32 length: a client frame, and a zero byte followed by JSON.
     samples: [bufferOf('\x03\0\0\0abc\x16\0\0\0\0{"kind":"getMetrics"}')],

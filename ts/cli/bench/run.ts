@@ -1,6 +1,7 @@
 // The phases of `eraft bench`: connect, claim the prefix, fill it, warm up and measure at each rate, and clean up.
 import { EraftError } from '../../base/errors.js';
 import { formatBytes, formatCount } from '../../base/format.js';
+import { unlessAborted } from '../../client/abort.js';
 import { Client } from '../../client/client.js';
 import { explainConnectError } from '../commands/client-options.js';
 import { EXIT } from '../exit.js';
@@ -8,7 +9,7 @@ import type { HttpGetOptions } from '../http-get.js';
 import { type Io, write } from '../io.js';
 import { withStatusLine } from '../progress.js';
 import { cleanupCommand, Dataset } from './dataset.js';
-import { unlessAborted, withInterrupts } from './interrupts.js';
+import { withInterrupts } from './interrupts.js';
 import { measureSource } from './measure.js';
 import type { BenchPlan, Sweep } from './plan.js';
 import { type BenchResult, describeLoop, describeSample } from './report.js';

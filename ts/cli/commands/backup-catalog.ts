@@ -3,8 +3,9 @@ import type { Command } from 'commander';
 import { Catalog, type Chain } from '../../backup/catalog.js';
 import { openBackupTarget } from '../../backup/location.js';
 import { EraftError } from '../../base/errors.js';
-import { formatBytes, formatCount } from '../../base/format.js';
-import { type CommandAction, EXIT, type ExitCode } from '../exit.js';
+import { formatBytes, formatCount, formatTime } from '../../base/format.js';
+import type { RunCommand } from '../action.js';
+import { EXIT, type ExitCode } from '../exit.js';
 import { formatTable, type Io, write, writeResult } from '../io.js';
 import { TemporaryDirectory } from '../temporary-directory.js';
 
@@ -24,8 +25,6 @@ interface ChainSummary {
 /** Replaces the default advice, which is about data directories. */
 const DAMAGE_ADVICE =
   '  do:   check the storage. If the newest chain is affected, run eraft backup enable with a new location';
-
-const formatTime = (timeMs: number): string => new Date(timeMs).toISOString();
 
 function summarize({ full, increments, point }: Chain): ChainSummary {
   const bytes = increments.reduce((sum, increment) => sum + increment.bytes, full.bytes);
@@ -112,13 +111,13 @@ async function verify(location: string, flags: CatalogFlags, io: Io): Promise<Ex
   return EXIT.ok;
 }
 
-export function addBackupCatalogCommands(backup: Command, io: Io, run: (action: CommandAction) => void): void {
+export function addBackupCatalogCommands(backup: Command, run: RunCommand): void {
   const addCommand = (name: string, action: typeof list): Command =>
     backup
       .command(name)
       .argument('<location>', 'a directory, or s3://bucket/prefix?endpoint=URL&region=NAME')
       .option('--json', 'print JSON')
-      .action((location: string, flags: CatalogFlags) => run(() => action(location, flags, io)));
+      .action(run(action));
   addCommand('list', list)
     .description('show the times that can be restored from a backup location')
     .option('--points', 'also show every restore point');

@@ -2,13 +2,14 @@
 // corrects a bad line. In an export it also has a fingerprint of the header: repeating `eraft export | eraft import -`
 // reads a newer snapshot, in which the skipped lines may hold other keys.
 import type { Readable } from 'node:stream';
+import { keyText } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { PutEntry } from '../../client/key-value.js';
 import { integerArgument } from '../commands/client-options.js';
 import { invalidValue } from '../exit.js';
 import type { CollectionPart } from './collection-parts.js';
 import { type Line, parseLine, readLines } from './json-lines.js';
-import type { Batch, ImportSource, Selection } from './source.js';
+import type { ImportBatch, ImportSource, Selection } from './source.js';
 import { cannotResume, fingerprint } from './source-server.js';
 
 export class FileSource implements ImportSource {
@@ -40,7 +41,7 @@ export class FileSource implements ImportSource {
     this.#warn = warn;
   }
 
-  async *read(): AsyncGenerator<Batch> {
+  async *read(): AsyncGenerator<ImportBatch> {
     this.#input = this.#open();
     try {
       for await (const lines of readLines(this.#input)) {
@@ -48,7 +49,8 @@ export class FileSource implements ImportSource {
           const entry = this.#parse(text);
           if (entry !== undefined && this.#isSelected(entry)) {
             // The later line must win, but a batch writes its parts last.
-            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyId(entry))) yield this.#takeBatch();
+            if (this.#parts.length > 0 && 'value' in entry && this.#partKeys.has(keyText(entry.key)))
+              yield this.#takeBatch();
             this.#add(entry);
           }
           if (this.#openPart === undefined) this.#resumableLine = this.#nextLine + 1;
@@ -75,11 +77,11 @@ export class FileSource implements ImportSource {
     if ('value' in entry) this.#entries.push(entry);
     else {
       this.#parts.push(entry);
-      this.#partKeys.add(keyId(entry));
+      this.#partKeys.add(keyText(entry.key));
     }
   }
 
-  #takeBatch(): Batch {
+  #takeBatch(): ImportBatch {
     const [entries, parts] = [this.#entries, this.#parts];
     [this.#entries, this.#parts] = [[], []];
     this.#partKeys.clear();
@@ -139,7 +141,9 @@ export class FileSource implements ImportSource {
     const isExpected =
       open === undefined
         ? !next?.part
-        : next?.part === open.part + 1 && next.collection === open.collection && keyId(next) === keyId(open);
+        : next?.part === open.part + 1 &&
+          next.collection === open.collection &&
+          keyText(next.key) === keyText(open.key);
     if (!isExpected) throw new SyntaxError('a part of a collection is missing before it');
     this.#openPart = next?.more ? next : undefined;
   }
@@ -153,10 +157,6 @@ export class FileSource implements ImportSource {
     if (this.#firstLine > this.#nextLine)
       throw invalidValue('--resume', this.#firstLine, `the input ends at line ${lineCount}`);
   }
-}
-
-function keyId({ key }: Pick<PutEntry, 'key'>): string {
-  return Buffer.from(key).toString('latin1');
 }
 
 function invalidInput(message: string, advice: string): EraftError {

@@ -1,7 +1,7 @@
 // Backups and log compaction, and the class through which all administrative requests are sent.
 
 import { ReadableStream } from 'node:stream/web';
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import {
   type BackupReply,
@@ -83,12 +83,12 @@ export async function compactAllNodes(
   requests: AdminRequests,
   options: CallOptions | undefined,
 ): Promise<readonly Compaction[]> {
-  const { send, sleep } = requests.begin(options);
+  const call = requests.begin(options);
   const jobId = requests.randomJobId();
   for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
     // The first request starts the compaction. Repeating it with the same job id polls the progress.
     const request = encodeCompactRequest(jobId);
-    const results = await send(
+    const results = await call.send(
       'the compaction request',
       FRAME.compact,
       FRAME.compactReply,
@@ -96,7 +96,7 @@ export async function compactAllNodes(
       decodeCompactReply,
     );
     if (results.every(({ state }) => state !== 'running')) return results;
-    await sleep(waitMs);
+    await call.sleep(waitMs);
   }
 }
 
@@ -167,7 +167,7 @@ export class AdminRequests {
       },
       sleep: async (ms) => {
         const isLast = remainingMs() <= ms;
-        await new Promise<void>((resolve) => clock.after(Math.min(ms, remainingMs()), resolve));
+        await sleep(clock, Math.min(ms, remainingMs()));
         if (isLast)
           throw new EraftError(
             'ERAFT_TIMEOUT',

@@ -1,4 +1,6 @@
 // Validates the conditions and operations of `transact`, and converts them to commands.
+
+import type { KeyRange } from '../../base/key-range.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import { type EntryCodec, RAW_ENTRIES } from '../entry-codec.js';
 import type { Condition, KeyCondition, Operation } from '../key-value.js';
@@ -11,7 +13,7 @@ import {
   validateOptionNames,
   validateTtl,
 } from '../options.js';
-import { BOUNDS, type Range } from '../range.js';
+import { BOUNDS } from '../range.js';
 
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
 const OPERATION_FIELDS = [
@@ -33,7 +35,7 @@ export function conditionCommand(when: Condition<unknown, unknown>, codec: AnyCo
 }
 
 /** Creates the condition that a range has exactly `count` keys. */
-export function countCommand({ first, end }: Range, count: number): Command {
+export function countCommand({ first, end }: KeyRange, count: number): Command {
   return createCommand(COMMAND.countIs, first, end, count);
 }
 

@@ -8,6 +8,7 @@
 //          while this thread receives no messages. The state machine reports a miss for a key that a split has moved.
 // Tested:  test/integration/embed/worker.test.ts
 import type { Bytes } from '../../base/bytes.js';
+import { partitionPoint } from '../../base/search.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import { type CachedValue, ValueLookup } from '../../kv/reads/value-lookup.js';
 import { attachStorage, type Storage } from '../../storage/index.js';
@@ -71,14 +72,6 @@ export class DirectReads {
   }
 }
 
-/** Returns the index of the last start that is not above `key`. */
 function indexOfShard(starts: readonly string[], key: string): number {
-  let low = 0;
-  let high = starts.length;
-  while (low < high) {
-    const middle = (low + high) >>> 1;
-    if ((starts[middle] as string) <= key) low = middle + 1;
-    else high = middle;
-  }
-  return low - 1;
+  return partitionPoint(starts, (start) => start <= key) - 1;
 }

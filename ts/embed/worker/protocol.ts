@@ -2,6 +2,7 @@
 // the client protocol (frame-batcher.ts). Any other message is one of the objects below, passed through serialize.ts.
 import type { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
+import type { LogFields, LogLevel } from '../../base/logger.js';
 import type { TracedRequest } from '../../base/tracing.js';
 import type { ReadRoutes } from '../../kv/reads/read-routes.js';
 import type { NodeHandleEvents, NodeState } from '../node-handle.js';
@@ -43,9 +44,6 @@ export type ToWorker =
   | { readonly kind: 'connected'; readonly connectionId: number }
   | { readonly kind: 'drained' }
   | { readonly kind: 'noTraceSubscribers' };
-
-export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
-export type LogFields = Readonly<Record<string, unknown>> | undefined;
 
 export type FromWorker =
   | { readonly kind: 'result'; readonly id: number; readonly value: unknown }

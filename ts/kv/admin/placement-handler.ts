@@ -11,9 +11,9 @@ import type { PlanNode } from '../../placement/plan-input.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import { base64ToLatin1Key } from '../../placement/split-rules.js';
 import type { ControlMessage, LoadReport } from '../../proto/control-messages.js';
-import { frameBody } from '../../proto/frame.js';
+import { frameBody, META_GROUP } from '../../proto/frame.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
 import type { InternalClient } from '../internal-client.js';
 import { asEraftError, type PendingRequest } from '../pending-request.js';
@@ -47,7 +47,7 @@ interface DrainingNode {
 interface PlacementHandlerDeps {
   readonly cluster: ClusterView;
   readonly turns: TurnRequests;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -78,12 +78,11 @@ export class PlacementHandler {
     this.#controller = new PlacementController({
       shardMap,
       systemKeys: new SystemKeyClient(client),
-      metaGroupId: cluster.metaGroupId,
       metaGroupConf: () => cluster.membership.conf,
       shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       // The meta group holds all keys until the first split. From then on its range is marked `system`: it holds only
       // cluster metadata.
-      isSharded: () => stateMachine.keyRange(cluster.metaGroupId)?.system === true,
+      isSharded: () => stateMachine.keyRange(META_GROUP)?.system === true,
       isLeader: () => cluster.metaReplica.isEstablishedLeader,
       nodes: () => this.#describeNodes(),
       sendCommand,
@@ -111,7 +110,7 @@ export class PlacementHandler {
     const shard = this.#deps.cluster.shardMap.shardOf(key);
     if (shard === undefined) throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this key is not known yet. Retry');
     if (shard.start === key) return;
-    const prefix = await findQueuePrefix(this.#deps.client, shard, key).catch((cause) => {
+    const prefix = await findQueuePrefix(this.#deps.client, { ...shard, first: shard.start }, key).catch((cause) => {
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot read shard ${shard.group} to split it. Retry`, { cause });
     });
     if (prefix === undefined || prefix === key) return;

@@ -10,6 +10,7 @@
 // data. For peers, see ts/multiraft/membership/admission.ts.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { type KeyRange, singleKeyRange } from '../../base/key-range.js';
 import type { AclScope } from '../../proto/redis-request.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
 import type { NewEvent } from '../events/event.js';
@@ -30,12 +31,6 @@ export interface Credentials {
   readonly certificate?: string | undefined;
 }
 
-/** The half-open key range [`first`, `end`). An empty bound leaves that side unbounded. */
-export interface KeyRange {
-  readonly first: Uint8Array;
-  readonly end: Uint8Array;
-}
-
 /** A range that contains exactly one key. This is the common case, so `end` is computed only on demand. */
 export class SingleKeyRange implements KeyRange {
   readonly first: Uint8Array;
@@ -45,8 +40,7 @@ export class SingleKeyRange implements KeyRange {
   }
 
   get end(): Uint8Array {
-    // Appends a zero byte, which gives the next key in sort order.
-    return Buffer.concat([this.first], this.first.length + 1);
+    return singleKeyRange(this.first).end;
   }
 }
 
@@ -132,7 +126,6 @@ export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
 
 export const OBSERVE: Permission = { right: 'observe' };
 export const ADMIN: Permission = { right: 'admin' };
-export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
 /**
  * Read permission for an empty range, required by scripts that declare no keys. Any caller with at least one readable
  * prefix has it.

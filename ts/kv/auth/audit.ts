@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
+import { withoutUndefined } from '../../base/objects.js';
 import { auditEvent, type NewEvent, type RecordEvent } from '../events/event.js';
 import { LARGE_DELETION_KEYS } from '../events/event-buffer.js';
 
@@ -100,8 +101,4 @@ export class AuditLog {
       this.#logger.warn('access denied', withoutUndefined({ code, reason: message, ...actor, suppressed })),
     );
   }
-}
-
-function withoutUndefined(fields: object): Record<string, unknown> {
-  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
 }

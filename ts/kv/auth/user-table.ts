@@ -1,5 +1,4 @@
 // The user table, which is stored as one JSON value, and the changes that can be applied to it.
-import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import type { TimeBounds } from '../../multiraft/peers/wall-clocks.js';
 import {
@@ -7,6 +6,7 @@ import {
   prefixToBytes,
   type Rights,
   type TokenInfo,
+  throwBadRequest,
   tokenIdFromHash,
   type User,
   type UserChange,
@@ -175,8 +175,4 @@ function tokensAfterIssue(
   if (kept.length >= TOKENS_MAX)
     throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
   return [...kept, { hash, createdAt: latest, expiresAt: ttlMs === undefined ? null : latest + ttlMs }];
-}
-
-function throwBadRequest(message: string): never {
-  throw new EraftError('ERAFT_BAD_REQUEST', message);
 }

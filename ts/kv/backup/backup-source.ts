@@ -1,5 +1,6 @@
-import type { Clock, Random } from '../../base/clock.js';
+import { type Clock, type Random, sleep } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { ALL_KEYS } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { WallClocks } from '../../multiraft/peers/wall-clocks.js';
 import { encodeFullContent } from '../../proto/backup-content.js';
@@ -7,7 +8,7 @@ import { type BackupReply, decodeBackupReply, END_OF_BACKUP, encodeBackupRequest
 import { FRAME, META_GROUP } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { UserStore } from '../auth/user-store.js';
 import type { SnapshotCoordinator } from '../cross-shard-snapshot/coordinator.js';
 import type { InternalClient } from '../internal-client.js';
@@ -29,14 +30,13 @@ const PROBE_TIMEOUT_MS = 60_000;
 const PEER_RETRY_TIMEOUT_MS = 4_000;
 
 const EMPTY_BYTES = new Uint8Array(0);
-const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
 const WHOLE_STORE = { ranges: [{ first: '', end: '' }] };
 
 export type { ByteStream };
 
 interface BackupSourceDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly clock: Clock;
   readonly wallClocks: WallClocks;
   readonly random: Random;
@@ -128,7 +128,7 @@ export class BackupSource {
         pinned.release();
         if (!EraftError.is(error) || !error.retryable || !shouldRetry()) throw error;
       }
-      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
+      await sleep(this.#deps.clock, RETRY_MS);
     }
   }
 
@@ -201,7 +201,7 @@ export class BackupSource {
   /** Streams the meta group's snapshot if it holds all keys, and nothing if the store has been split. */
   async *#streamUnsplitStore(): ByteStream {
     const { cluster, stateMachine } = this.#deps;
-    const group = cluster.metaGroupId;
+    const group = META_GROUP;
     if (stateMachine.keyRange(group)?.system === true || cluster.shardMap.shards.some((shard) => shard.group !== group))
       return;
     // Learn the leader's revision, and then wait until the local replica has applied it.
@@ -249,7 +249,7 @@ export class BackupSource {
       } catch (error) {
         if (hasStarted || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
       }
-      await new Promise<void>((resolve) => this.#deps.clock.after(RETRY_MS, resolve));
+      await sleep(this.#deps.clock, RETRY_MS);
     }
   }
 
@@ -305,7 +305,7 @@ export class BackupSource {
           );
         }
       }
-      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve));
+      await sleep(clock, RETRY_MS);
     }
   }
 

@@ -1,6 +1,7 @@
 // Records the events that request frames cause. This happens on the node that receives a request from its client,
 // because only that node knows the user.
 import { EraftError } from '../../base/errors.js';
+import type { KeyRange } from '../../base/key-range.js';
 import { COMMAND, decodeCommands, hasCommandKind } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -18,7 +19,7 @@ const OBSERVED_COMMANDS = [COMMAND.deleteRange, COMMAND.events];
 const BOUND_BYTES_MAX = 256;
 
 /** The bounds of a batch's range deletions, by the position of the command. */
-type Deletions = ReadonlyMap<number, readonly [first: Uint8Array, end: Uint8Array]>;
+type Deletions = ReadonlyMap<number, KeyRange>;
 
 export class RequestEvents {
   readonly #record: RecordEvent;
@@ -65,12 +66,12 @@ export class RequestEvents {
 
 function deletionsIn(body: Uint8Array): Deletions {
   const copy = (bound: Uint8Array): Uint8Array => new Uint8Array(bound.subarray(0, BOUND_BYTES_MAX));
-  const deletions = new Map<number, [Uint8Array, Uint8Array]>();
+  const deletions = new Map<number, KeyRange>();
   let [position, partsLeft] = [0, 0];
   for (const { kind, key, value, parts } of decodeCommands(body)) {
     if (partsLeft-- > 0) continue;
     if (kind === COMMAND.events) throw malformed('an events command, which only nodes may send');
-    if (kind === COMMAND.deleteRange) deletions.set(position, [copy(key), copy(value)]);
+    if (kind === COMMAND.deleteRange) deletions.set(position, { first: copy(key), end: copy(value) });
     partsLeft = parts;
     position++;
   }
@@ -92,7 +93,7 @@ function recordResults(body: Uint8Array, deletions: Deletions, shard: number, re
       for (let left = results.conditionCount; left > 0; left--) results.next();
     } else if (bounds !== undefined && results.commandStatus === COMMAND_STATUS.ok && results.number > 0)
       record({
-        ...rangeDeletionEvent(...bounds, results.number),
+        ...rangeDeletionEvent(bounds, results.number),
         shard,
         writeId: `${shard}/${results.firstRevision + position}`,
       });
@@ -100,5 +101,5 @@ function recordResults(body: Uint8Array, deletions: Deletions, shard: number, re
 }
 
 function recordUnknown(deletions: Deletions, record: RecordEvent): void {
-  for (const bounds of deletions.values()) record(rangeDeletionEvent(...bounds, undefined));
+  for (const bounds of deletions.values()) record(rangeDeletionEvent(bounds, undefined));
 }

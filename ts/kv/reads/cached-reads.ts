@@ -2,24 +2,24 @@
 // thread; read-routes.ts serves other threads.
 import type { Bytes } from '../../base/bytes.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
-import type { StateMachine } from '../../storage/index.js';
-import type { Shard } from '../shard.js';
+import type { KvStateMachine } from '../../storage/index.js';
+import type { LocalShard } from '../shard.js';
 import type { Counters } from '../status/metrics.js';
-import { checkLocalReadsAllowed } from './read-executor.js';
+import { checkLocalReadsAllowed, isReadableSynchronously, isSoleVoter } from './local-reads.js';
 import { type CachedValue, ValueLookup } from './value-lookup.js';
 
 interface CachedReadsDeps {
   readonly cluster: ClusterView;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly counters: Counters;
 }
 
 export class CachedReads {
   readonly #deps: CachedReadsDeps;
-  readonly #shards: ReadonlyMap<number, Shard>;
+  readonly #shards: ReadonlyMap<number, LocalShard>;
   readonly #reader: ValueLookup;
 
-  constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, Shard>) {
+  constructor(deps: CachedReadsDeps, shards: ReadonlyMap<number, LocalShard>) {
     this.#deps = deps;
     this.#shards = shards;
     this.#reader = new ValueLookup(deps.stateMachine);
@@ -57,8 +57,7 @@ export class CachedReads {
 
   #lookUp(key: Bytes, isLinearizable: boolean): CachedValue {
     const shard = this.#reader.setKey(key) ? this.#shardOfKey() : undefined;
-    if (shard === undefined || shard.replica.isDiverged) return null;
-    if (!isLinearizable && shard.expiry.isDowntimePending) return null;
+    if (shard === undefined || !isReadableSynchronously(shard.replica)) return null;
     return this.#reader.read(shard.replica.groupId, /* needsLease */ isLinearizable && !canSkipReadIndex(shard));
   }
 
@@ -66,7 +65,7 @@ export class CachedReads {
    * Finds the shard of the reader's key. A stale shard map is harmless, because the state machine reports a miss for a
    * key that has moved. Before the first split, all keys are in the meta group, the cluster's initial Raft group.
    */
-  #shardOfKey(): Shard | undefined {
+  #shardOfKey(): LocalShard | undefined {
     const { shardMap, metaReplica } = this.#deps.cluster;
     const { shards } = shardMap;
     const descriptor = shards.length > 1 ? shardMap.shardOf(this.#reader.latin1Key) : shards[0];
@@ -82,12 +81,11 @@ export class CachedReads {
 //          acknowledged writes or reports a miss. It also reports a miss for a locked key, and for a key that a split
 //          has moved.
 // Tested:  test/integration/embed/cached-reads.test.ts
-function canSkipReadIndex({ replica, expiry }: Shard): boolean {
+function canSkipReadIndex({ replica, expiry }: LocalShard): boolean {
   return (
     // An established leader has applied the no-op entry of its term.
     replica.isEstablishedLeader &&
-    replica.latestConf.allVoters.length === 1 &&
-    replica.latestConf.isVoter(replica.replicaId) &&
+    isSoleVoter(replica) &&
     // A learner, even one that was just removed, may have served a write that this replica has not executed yet.
     replica.appliedIndex >= (replica.conf.members.size === 1 ? replica.confIndex : replica.commitIndex) &&
     // If a key's TTL has run out but its deletion is not applied yet, the read must wait.

@@ -1,6 +1,6 @@
-import { toLatin1 } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
+import { contains, type KeyRange, toLatin1Range } from '../../base/key-range.js';
 import type { ClusterView } from '../../multiraft/cluster-view.js';
 import type { NodeLimits } from '../../multiraft/options.js';
 import { FRAME } from '../../proto/frame.js';
@@ -13,7 +13,7 @@ import {
 } from '../../proto/splitting.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { InternalClient } from '../internal-client.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 import { LOAD_PERIODS, LoadSplitCheck } from './by-load.js';
 import type { SizeSplitCheck } from './by-size.js';
 import type { LoadMeter } from './load-meter.js';
@@ -40,10 +40,8 @@ interface ShardSplitMonitorDeps {
  */
 export class ShardSplitMonitor {
   readonly #deps: ShardSplitMonitorDeps;
-  readonly #shard: Shard;
-  /** The shard's key range. Keys are Latin-1 strings, and an empty `#end` is unbounded. */
-  readonly #start: string;
-  readonly #end: string;
+  readonly #shard: LocalShard;
+  readonly #range: KeyRange<string>;
   readonly #term: number;
   readonly #limits: SplitLimits;
   readonly #queuePrefixOf: QueuePrefixLookup;
@@ -57,18 +55,16 @@ export class ShardSplitMonitor {
   #lastSizeAttemptAt: number | null = null;
   #sizeRetryCount = 0;
 
-  constructor(deps: ShardSplitMonitorDeps, shard: Shard, { start, end }: GroupRange) {
+  constructor(deps: ShardSplitMonitorDeps, shard: LocalShard, { start, end }: GroupRange) {
     const { replica, meter } = shard;
     this.#deps = deps;
     this.#shard = shard;
-    this.#start = toLatin1(start);
-    this.#end = toLatin1(end);
+    this.#range = toLatin1Range({ first: start, end });
     this.#term = replica.term;
     this.#limits = effectiveSplitLimits(deps.cluster.membership.conf.splitLimits);
-    const range = { group: replica.groupId, start: this.#start, end: this.#end };
+    const range = { group: replica.groupId, ...this.#range };
     this.#queuePrefixOf = (key) => findQueuePrefix(deps.client, range, key);
-    const containsKey = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
-    this.#loadCheck = new LoadSplitCheck(meter, containsKey, deps.clock.now());
+    this.#loadCheck = new LoadSplitCheck(meter, (key) => contains(range, key), deps.clock.now());
     this.#sizeCheck =
       this.#limits.size === null ? null : deps.createSizeCheck(replica.groupId, meter, this.#limits.size);
   }
@@ -81,7 +77,10 @@ export class ShardSplitMonitor {
     // `system` is true for a group that holds only cluster metadata, because a split has moved all of its user keys
     // away.
     const isUnchanged =
-      descriptor?.end === this.#end && !descriptor.system && size === this.#limits.size && load === this.#limits.load;
+      descriptor?.end === this.#range.end &&
+      !descriptor.system &&
+      size === this.#limits.size &&
+      load === this.#limits.load;
     // An established leader has applied all entries of earlier terms.
     return isUnchanged && isEstablishedLeader && !isStopped && term === this.#term;
   }
@@ -123,7 +122,9 @@ export class ShardSplitMonitor {
     // Report the rejection only if an earlier scan has shown that the shard is too large.
     if (reason !== '' && !this.#blockedSplits.has('size')) return;
     const decision =
-      reason === '' ? await this.#sizeCheck.measure(this.#start, this.#queuePrefixOf, () => this.isValid) : { reason };
+      reason === ''
+        ? await this.#sizeCheck.measure(this.#range.first, this.#queuePrefixOf, () => this.isValid)
+        : { reason };
     await this.#applyDecision(exceededLimit, decision);
     if (decision === null) this.#lastSizeAttemptAt = null;
   }
@@ -156,7 +157,7 @@ export class ShardSplitMonitor {
    * @returns The reason for a rejection, or an empty string on success.
    */
   async #requestSplit(exceededLimit: ExceededLimit, key: string): Promise<string> {
-    const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
+    const keys = { start: base64Of(this.#range.first), end: base64Of(this.#range.end), key: base64Of(key) };
     try {
       // Resolves when the controller's response, a `configuration` frame, arrives.
       const frame = encodePlacementRequest({ type: 'autoSplit', ...exceededLimit, ...keys });

@@ -1,13 +1,13 @@
 // Reports the key count, size and load of the shards that this node leads. The store keeps no count per shard, and
 // RocksDB's estimates include deleted rows and omit recent ones. The keys are therefore counted in the background, but
 // only while reports are being requested. A report never waits for a count.
-import type { Clock } from '../../base/clock.js';
+import { type Clock, sleep } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
 import type { ShardMapView } from '../../placement/shard-map-cache.js';
 import type { ShardUsage } from '../../proto/vitals.js';
 import type { MeasuredSpan } from '../measure-span.js';
-import type { Shard } from '../shard.js';
+import type { LocalShard } from '../shard.js';
 
 /** Counting pauses this long after the last report. */
 const IDLE_AFTER_MS = 3_000;
@@ -40,7 +40,7 @@ interface Pass {
 
 /** The count of one key range. A split starts a new one. */
 interface KeyCount {
-  readonly shard: Shard;
+  readonly shard: LocalShard;
   readonly start: string;
   readonly end: string;
   running?: Pass | undefined;
@@ -49,7 +49,7 @@ interface KeyCount {
 }
 
 interface ShardUsageDeps {
-  readonly shards: ReadonlyMap<number, Shard>;
+  readonly shards: ReadonlyMap<number, LocalShard>;
   readonly shardMap: ShardMapView;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -58,7 +58,7 @@ interface ShardUsageDeps {
 
 export class ShardUsageMonitor {
   readonly #deps: ShardUsageDeps;
-  readonly #counts = new WeakMap<Shard, KeyCount>();
+  readonly #counts = new WeakMap<LocalShard, KeyCount>();
   /** The counts that are due. They take turns, one span each, so that a large shard does not delay the small ones. */
   readonly #queue = new Set<KeyCount>();
   #isCounting = false;
@@ -88,7 +88,7 @@ export class ShardUsageMonitor {
   }
 
   /** Returns undefined unless this node leads the shard and the shard holds client keys. */
-  #countOf(shard: Shard): KeyCount | undefined {
+  #countOf(shard: LocalShard): KeyCount | undefined {
     const { groupId, isEstablishedLeader, isStopped } = shard.replica;
     const range = this.#deps.shardMap.find(groupId);
     if (isStopped || !isEstablishedLeader || range === undefined || range.system) return undefined;
@@ -111,7 +111,7 @@ export class ShardUsageMonitor {
       this.#queue.delete(count);
       if (hasMore) this.#queue.add(count);
       const pauseMs = Math.min(THROTTLE_FACTOR * (clock.now() - startedAt), THROTTLE_MS_MAX);
-      await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
+      await sleep(clock, pauseMs);
     }
     this.#queue.clear();
     this.#isCounting = false;

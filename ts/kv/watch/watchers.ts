@@ -1,12 +1,12 @@
-import { toLatin1 } from '../../base/bytes.js';
+import { toLatin1Range } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
 import type { PendingRequest } from '../pending-request.js';
 import { PrefixFilter } from './prefix-filter.js';
-import { type Interval, RangeIndex, UNBOUNDED_END } from './range-index.js';
+import { type IndexedRange, RangeIndex } from './range-index.js';
 
 /** A watch request that waits for a change in its key range. */
-export interface Watcher extends Interval {
+export interface WaitingWatch extends IndexedRange {
   readonly request: ChangeRequest;
   readonly pending: PendingRequest;
   cohort: Cohort;
@@ -17,7 +17,7 @@ export interface Watcher extends Interval {
  */
 interface Cohort {
   position: number;
-  readonly members: Set<Watcher>;
+  readonly members: Set<WaitingWatch>;
 }
 
 /**
@@ -34,7 +34,7 @@ interface Cohort {
 export class WatcherSet {
   /** Keyed by position. */
   readonly #cohorts = new KeyedMap<number, Cohort>();
-  readonly #index = new RangeIndex<Watcher>();
+  readonly #index = new RangeIndex<WaitingWatch>();
   /** A fast check that rules out most unwatched keys before `#index` is searched. */
   readonly #prefixFilter = new PrefixFilter();
   #lastId = 0;
@@ -43,7 +43,7 @@ export class WatcherSet {
     return this.#cohorts.size === 0;
   }
 
-  get all(): Watcher[] {
+  get all(): WaitingWatch[] {
     return [...this.#cohorts].flatMap(([, { members }]) => [...members]);
   }
 
@@ -52,16 +52,14 @@ export class WatcherSet {
     return this.#cohorts.keys();
   }
 
-  atPosition(position: number): Watcher[] {
+  atPosition(position: number): WaitingWatch[] {
     return [...(this.#cohorts.get(position)?.members ?? [])];
   }
 
-  add(request: ChangeRequest, pending: PendingRequest): Watcher {
+  add(request: ChangeRequest, pending: PendingRequest): WaitingWatch {
     const { position } = request;
     const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
-    // Latin-1 strings sort like their bytes. An empty `end` means that the range has no upper bound.
-    const [first, end] = [toLatin1(request.first), toLatin1(request.end) || UNBOUNDED_END];
-    const watcher = { first, end, id: ++this.#lastId, request, pending, cohort };
+    const watcher = { ...toLatin1Range(request), id: ++this.#lastId, request, pending, cohort };
     this.#cohorts.set(position, cohort);
     cohort.members.add(watcher);
     this.#index.add(watcher);
@@ -69,7 +67,7 @@ export class WatcherSet {
     return watcher;
   }
 
-  delete(watcher: Watcher): void {
+  delete(watcher: WaitingWatch): void {
     const { cohort } = watcher;
     if (!cohort.members.delete(watcher)) return;
     this.#index.delete(watcher);
@@ -88,11 +86,15 @@ export class WatcherSet {
    * @param onChange - Called for each watcher that matches the change at `position`, after the watcher has been
    *   removed. Must not add watchers.
    */
-  advanceThrough(body: Buffer, start: number, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
+  advanceThrough(
+    body: Buffer,
+    start: number,
+    onChange: (watcher: WaitingWatch, position: number) => void,
+  ): ChangeReader {
     const page = new ChangeReader(body);
     // The advancing cohort. It absorbs each cohort that it passes, and receives its position at the end.
     let cohort = this.#mergeCohortAt({ position: 0, members: new Set() }, start);
-    const matches: Watcher[] = [];
+    const matches: WaitingWatch[] = [];
     while (page.next()) {
       const { kind, position } = page;
       cohort = this.#mergeCohortAt(cohort, position);
@@ -134,6 +136,6 @@ export class WatcherSet {
 }
 
 /** A split of the shard concerns every watcher. Other changes must be in the request's bit mask of kinds. */
-function matchesKind({ request }: Watcher, kind: number): boolean {
+function matchesKind({ request }: WaitingWatch, kind: number): boolean {
   return kind === CHANGE.split || (request.kinds & (1 << kind)) !== 0;
 }

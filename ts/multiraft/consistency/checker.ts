@@ -17,6 +17,7 @@ import {
   type ShardCheck,
 } from '../../proto/consistency.js';
 import type { ReplicaTaskReport, ReplicaTaskRequest } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ConsistencyStatus } from '../../proto/status.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
@@ -43,7 +44,6 @@ const ABANDONED_MS = 30_000;
 
 export interface ConsistencyCheckerOptions {
   readonly nodeId: number;
-  readonly metaGroupId: number;
   readonly checkIntervalMs: number;
   readonly snapshots: SnapshotStore;
   readonly tags: RequestTags;
@@ -103,8 +103,8 @@ export class ConsistencyChecker {
 
   /** Summarizes the verdicts of all groups. Their leaders broadcast them to every node, in the shard descriptors. */
   get status(): ConsistencyStatus {
-    const { shardMap, metaGroupId, checkIntervalMs, unixMs } = this.#options;
-    const groups = new Set([metaGroupId, ...shardMap.shards.map(({ group }) => group)]);
+    const { shardMap, checkIntervalMs, unixMs } = this.#options;
+    const groups = new Set([META_GROUP, ...shardMap.shards.map(({ group }) => group)]);
     const verdicts = [...groups].map((shard) => ({ shard, ...(shardMap.find(shard)?.verdict ?? NO_VERDICT) }));
     const oldest = verdicts.reduce((min, { checkedAtMs }) => Math.min(min, checkedAtMs), Number.POSITIVE_INFINITY);
     const isChecked = oldest > 0 && shardMap.isComplete;

@@ -1,8 +1,9 @@
 // Bounds the current Unix time by the wall clocks of several nodes, so that one wrong clock cannot expire keys early.
 import type { Clock } from '../../base/clock.js';
 import type { ControlMessage } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { Configuration } from '../../raft/configuration.js';
+import type { RaftConfiguration } from '../../raft/configuration.js';
 import type { Network } from '../../transport/network.js';
 import type { ControlMessageSender } from './control-messages.js';
 
@@ -16,8 +17,6 @@ const JUMP_MS_MIN = 1_000;
 
 export interface WallClocksOptions {
   readonly nodeId: number;
-  /** Every control message names a group. These name the meta group, of which every node is a member. */
-  readonly metaGroupId: number;
   readonly clock: Clock;
   /** The local wall clock. */
   readonly unixMs: () => number;
@@ -77,13 +76,13 @@ export class WallClocks {
   }
 
   /** Returns a lower bound of the Unix time, which a quorum's clocks have reached, or zero if unknown. */
-  earliest(conf: Configuration): number {
+  earliest(conf: RaftConfiguration): number {
     const now = this.#instant();
     return conf.quorumValue((replicaId) => this.#boundsOf(nodeOf(replicaId), now).earliest);
   }
 
   /** Returns an upper bound of the Unix time, which a quorum's clocks have not passed, or infinity if unknown. */
-  latest(conf: Configuration): number {
+  latest(conf: RaftConfiguration): number {
     const now = this.#instant();
     return -conf.quorumValue((replicaId) => -this.#boundsOf(nodeOf(replicaId), now).latest);
   }
@@ -143,7 +142,7 @@ export class WallClocks {
     const { monotonicMs: sentAtMonotonicMs, unixMs: sentAtUnixMs } = this.#instant();
     this.#options.controlMessages.send(node, {
       type: 'readClock',
-      group: this.#options.metaGroupId,
+      group: META_GROUP,
       sentAtMonotonicMs,
       sentAtUnixMs,
     });

@@ -2,9 +2,10 @@ import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { ShardMapCache } from '../../placement/shard-map-cache.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
+import { META_GROUP } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { StateMachine } from '../../storage/index.js';
+import type { KvStateMachine } from '../../storage/index.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 import type { Replica } from '../replica.js';
 
@@ -15,10 +16,8 @@ const DIGEST_INTERVAL_MS = 1_000;
 
 export interface DescriptorBroadcastOptions {
   readonly nodeId: number;
-  /** Digests belong to no shard, but every control message must name a group, so they name the meta group. */
-  readonly metaGroupId: number;
   readonly shardMap: ShardMapCache;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: KvStateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
   /** Returns the local replica of a group, if there is one. */
@@ -215,7 +214,7 @@ export class DescriptorBroadcast {
   }
 
   #sendDigest(node: number, digests: readonly number[]): void {
-    this.#options.controlMessages.send(node, { type: 'digest', group: this.#options.metaGroupId, sums: digests });
+    this.#options.controlMessages.send(node, { type: 'digest', group: META_GROUP, sums: digests });
   }
 }
 

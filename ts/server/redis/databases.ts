@@ -1,6 +1,7 @@
 // The numbered databases of SELECT. A key of database 0 is stored as it is, and a key of another database gets a
 // prefix. Routing, permissions and WATCH use this *stored key*. native/redis/src/database.rs has the same mapping.
 import { fromLatin1 } from '../../base/bytes.js';
+import type { RangeOptions } from '../../client/key-value.js';
 import { parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';
 
@@ -10,11 +11,6 @@ const RESERVED_PREFIX = '__redis_db:';
 /** The first key after all keys with `RESERVED_PREFIX`. */
 const RESERVED_END = '__redis_db;';
 const SELECT = fromLatin1('select');
-
-export interface KeyBounds {
-  readonly gte?: string;
-  readonly lt?: string;
-}
 
 export const databasePrefix = (database: number): string => (database === 0 ? '' : `${RESERVED_PREFIX}${database}:`);
 
@@ -38,7 +34,7 @@ export function splitStoredKey(stored: string): [database: number, key: string] 
 }
 
 /** Returns the ranges that hold the stored keys of a database, in key order. */
-export function databaseRanges(database: number): KeyBounds[] {
+export function databaseRanges(database: number): RangeOptions<string>[] {
   if (database === 0) return [{ lt: RESERVED_PREFIX }, { gte: RESERVED_END }];
   return [{ gte: databasePrefix(database), lt: `${RESERVED_PREFIX}${database};` }];
 }

@@ -3,12 +3,14 @@
 import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
+import { EMPTY_RANGE } from '../../base/key-range.js';
 import { KiB, LIMITS, MiB } from '../../base/limits.js';
-import { EMPTY_RANGE, resolveRange } from '../../client/range.js';
+import type { RangeOptions } from '../../client/key-value.js';
+import { resolveRange } from '../../client/range.js';
 import { KEY_WORK } from '../../kv/auth/quota.js';
 import { flushEvent } from '../../kv/events/event.js';
-import type { Command, Commands } from './command.js';
-import { databasePrefix, databaseRanges, type KeyBounds, storedKey } from './databases.js';
+import type { Commands, RedisCommand } from './command.js';
+import { databasePrefix, databaseRanges, storedKey } from './databases.js';
 import { literalPrefix, matchesGlob, validatePattern } from './glob.js';
 import { withReplyAccounting } from './key-commands.js';
 import { LruCache } from './lru-cache.js';
@@ -147,7 +149,7 @@ async function dbSize(store: RedisStore, session: Session): Promise<Reply> {
   return integer(count);
 }
 
-async function flush(store: RedisStore, args: Args, ranges: KeyBounds[]): Promise<Reply> {
+async function flush(store: RedisStore, args: Args, ranges: RangeOptions<string>[]): Promise<Reply> {
   if (args.length > 2 || !['', 'sync', 'async'].includes(lowerCaseArg(args[1]))) throwRedisError(SYNTAX_ERROR);
   // All connections share one client, whose later writes wait for a deleteRange. The limit lets them run between calls.
   const limit = LIMITS.deleteRangeKeysMax;
@@ -171,7 +173,9 @@ async function flush(store: RedisStore, args: Args, ranges: KeyBounds[]): Promis
  * permission. Inside MULTI, the command goes through the Raft log (`replicated`), and the prefix also selects the
  * shard.
  */
-function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'ordering' | 'permissions' | 'replicated'> {
+function patternCommand(
+  patternOf: (args: Args) => string,
+): Pick<RedisCommand, 'ordering' | 'permissions' | 'replicated'> {
   const prefix = (args: Args, database: number): Buffer => storedPrefix(database, patternOf(args));
   return {
     ordering: 'exclusive',
@@ -182,7 +186,7 @@ function patternCommand(patternOf: (args: Args) => string): Pick<Command, 'order
 
 const ALL_KEYS_COMMAND = patternCommand(() => '*');
 
-function flushCommand(store: RedisStore, scope: 'database' | 'all'): Command {
+function flushCommand(store: RedisStore, scope: 'database' | 'all'): RedisCommand {
   const prefix = (database: number): Buffer => storedPrefix(scope === 'all' ? 0 : database, '*');
   return {
     ...ALL_KEYS_COMMAND,

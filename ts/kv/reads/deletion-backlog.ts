@@ -1,4 +1,5 @@
 import { toLatin1 } from '../../base/bytes.js';
+import { contains, type KeyRange } from '../../base/key-range.js';
 import { KeyedMap } from '../../base/keyed-hash.js';
 import { batchesOfRecord } from '../../multiraft/log/proposals.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
@@ -20,16 +21,19 @@ const SINGLE_KEY_KINDS: ReadonlySet<number> = new Set([
 ]);
 
 /**
- * The keys that a group's committed log entries after `appliedIndex` may change. `ReadQueue` uses this to serve reads
- * of other keys while the state machine is busy with a large range deletion.
+ * The keys and ranges that a leader's committed entries after `appliedIndex` may change, while its state machine is
+ * busy with a large range deletion. `ReadQueue` uses this to serve confirmed reads of other keys.
+ *
+ * The index of a read lease (native/core/src/engine/leases.rs) cannot answer this. It exists only during a lease, and
+ * holds hashes, so it counts a range deletion as a change of every key. Conversely, this class cannot serve a lease: it
+ * is built on demand on the node's thread, and ignores uncommitted entries.
  */
-export class UnappliedWrites {
+export class DeletionBacklog {
   readonly appliedIndex: number;
   readonly #log: LogStore;
   readonly #groupId: number;
   readonly #keys = new KeyedMap<string, true>();
-  /** An empty `end` means unbounded. Keys are Latin-1 strings, which sort like their bytes. */
-  readonly #ranges: { readonly first: string; readonly end: string }[] = [];
+  readonly #ranges: KeyRange<string>[] = [];
   #lastIndex: number;
   #bytesLeft = LOG_BYTES_MAX;
   #areKeysKnown = true;
@@ -53,7 +57,7 @@ export class UnappliedWrites {
   /** Returns whether an entry may change the key. Requires that `extendTo` has returned true. */
   mayChange(keyBytes: Uint8Array): boolean {
     const key = toLatin1(keyBytes);
-    return this.#keys.has(key) || this.#ranges.some(({ first, end }) => first <= key && (end === '' || key < end));
+    return this.#keys.has(key) || this.#ranges.some((range) => contains(range, key));
   }
 
   /** Adds as many of the entries up to index `to` as one read of the log returns. Returns false if any key may change. */
